@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::runtime;
 
 /// The placeholder in `cluster_time_at_start_ms` until the first response reports the cluster's time.
-const NOT_SYNCED: u64 = 0;
+const CLUSTER_TIME_UNKNOWN: u64 = 0;
 
 /// The cluster's wall clock, as last reported by a node and advanced with the local monotonic clock.
 ///
@@ -22,7 +22,7 @@ pub(crate) struct ClusterClock {
 
 impl ClusterClock {
     pub(crate) fn new() -> Self {
-        Self { started_at: runtime::now(), cluster_time_at_start_ms: AtomicU64::new(NOT_SYNCED) }
+        Self { started_at: runtime::now(), cluster_time_at_start_ms: AtomicU64::new(CLUSTER_TIME_UNKNOWN) }
     }
 
     /// Sets the clock to the time that a node reported in a response. Ignores 0, which nodes of earlier
@@ -31,9 +31,9 @@ impl ClusterClock {
     /// The clock assumes that the node read its time at `sent_at`, when the request was sent. The estimate is
     /// therefore ahead by up to the request's latency and never behind, so sessions are touched early rather
     /// than late.
-    pub(crate) fn sync(&self, answered_at_ms: u64, sent_at: Instant) {
-        if answered_at_ms > 0 {
-            let started_at_ms = answered_at_ms.saturating_sub(self.elapsed_ms_at(sent_at));
+    pub(crate) fn sync_to_node_time(&self, node_time_ms: u64, sent_at: Instant) {
+        if node_time_ms > 0 {
+            let started_at_ms = node_time_ms.saturating_sub(self.ms_since_start(sent_at));
             self.cluster_time_at_start_ms.store(started_at_ms, Ordering::Relaxed);
         }
     }
@@ -49,12 +49,12 @@ impl ClusterClock {
     /// precede the creation of this clock.
     pub(crate) fn time_at_ms(&self, instant: Instant) -> u64 {
         match self.cluster_time_at_start_ms.load(Ordering::Relaxed) {
-            NOT_SYNCED => runtime::wall_clock_ms(),
-            started_at_ms => started_at_ms.saturating_add(self.elapsed_ms_at(instant)),
+            CLUSTER_TIME_UNKNOWN => runtime::wall_clock_ms(),
+            started_at_ms => started_at_ms.saturating_add(self.ms_since_start(instant)),
         }
     }
 
-    fn elapsed_ms_at(&self, instant: Instant) -> u64 {
+    fn ms_since_start(&self, instant: Instant) -> u64 {
         let since_start = instant.saturating_duration_since(self.started_at);
         u64::try_from(since_start.as_millis()).unwrap_or(u64::MAX)
     }

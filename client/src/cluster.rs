@@ -48,7 +48,7 @@ impl Client {
         let send = |mut node: ClusterRpcClient| async move {
             self.with_request_timeout(node.list_members(ListMembersRequest {}))
                 .await
-                .map_err(AttemptError::classify)
+                .map_err(AttemptError::classify_safe_to_repeat)
         };
         try_each_node(self.inner.cluster_clients(), None, send).await
     }
@@ -61,7 +61,7 @@ impl Client {
         let send = |mut node: ClusterRpcClient| async move {
             self.with_request_timeout(node.get_layout(GetLayoutRequest {}))
                 .await
-                .map_err(AttemptError::classify)
+                .map_err(AttemptError::classify_safe_to_repeat)
         };
         try_each_node(self.inner.cluster_clients(), None, send).await
     }
@@ -73,7 +73,7 @@ impl Client {
     /// Fails if no node is reachable, or if the change is invalid or not allowed.
     pub async fn plan_node_change(&self, change: &NodeChange) -> Result<NodeChangePlan, Error> {
         let rpc = |mut node: ClusterRpcClient, request| async move { node.plan_node_change(request).await };
-        self.send_node_change(change, rpc).await
+        self.send_node_change_request(change, rpc).await
     }
 
     /// Changes the membership: drains nodes, returns them to service, changes their weights or removes them.
@@ -85,12 +85,12 @@ impl Client {
     /// reachable. The change may still be applied in that case, so retry it.
     pub async fn change_nodes(&self, change: &NodeChange) -> Result<ChangeNodesResponse, Error> {
         let rpc = |mut node: ClusterRpcClient, request| async move { node.change_nodes(request).await };
-        self.send_node_change(change, rpc).await
+        self.send_node_change_request(change, rpc).await
     }
 
     /// Sends a request that plans or applies a membership change. Tries each node in turn, until one succeeds
     /// or returns an error that is not retryable.
-    async fn send_node_change<T, F>(
+    async fn send_node_change_request<T, F>(
         &self,
         change: &NodeChange,
         rpc: impl Fn(ClusterRpcClient, Request<NodeChange>) -> F,
@@ -107,7 +107,7 @@ impl Client {
             let response = await_with_timeout(timeout, rpc(node, message));
             // Membership changes are idempotent, so classify errors as for a read. An unknown outcome would
             // otherwise outrank a node's report that it lacks a Raft majority.
-            async { response.await.map(Response::into_inner).map_err(AttemptError::classify) }
+            async { response.await.map(Response::into_inner).map_err(AttemptError::classify_safe_to_repeat) }
         };
         try_each_node(self.inner.cluster_clients(), Some(deadline), send).await
     }

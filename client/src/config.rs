@@ -206,17 +206,17 @@ impl ClientConfig {
     /// # Errors
     /// Returns the first invalid field, with the values that it allows.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        check_field("endpoints", !self.endpoints.is_empty(), "must contain at least one host:port")?;
+        ensure_field_valid("endpoints", !self.endpoints.is_empty(), "must contain at least one host:port")?;
         for endpoint in self.endpoints.iter().chain(self.address_overrides.values()) {
-            check_endpoint(endpoint)?;
+            validate_endpoint_address(endpoint)?;
         }
-        check_field("cluster_id", !self.cluster_id.is_empty(), "must not be empty")?;
-        check_field(
+        ensure_field_valid("cluster_id", !self.cluster_id.is_empty(), "must not be empty")?;
+        ensure_field_valid(
             "region",
             self.region.as_deref() != Some(""),
             "must not be empty; omit it to use the default",
         )?;
-        check_field("streams_per_node", (1..=64).contains(&self.streams_per_node), "must be 1 to 64")?;
+        ensure_field_valid("streams_per_node", (1..=64).contains(&self.streams_per_node), "must be 1 to 64")?;
         let positive = [
             ("request_timeout_ms", u64::from(self.request_timeout_ms)),
             ("attempt_timeout_ms", u64::from(self.attempt_timeout_ms)),
@@ -230,11 +230,11 @@ impl ClientConfig {
             ("message_bytes_max", self.message_bytes_max as u64),
         ];
         for (field, value) in positive {
-            check_field(field, value > 0, "must be at least 1")?;
+            ensure_field_valid(field, value > 0, "must be at least 1")?;
         }
         self.read_cache.as_ref().map_or(Ok(()), ReadCacheConfig::validate)?;
-        check_field("in_flight_max", self.in_flight_max <= 1 << 20, "must be at most 1048576")?;
-        check_field(
+        ensure_field_valid("in_flight_max", self.in_flight_max <= 1 << 20, "must be at most 1048576")?;
+        ensure_field_valid(
             "backoff_max_ms",
             self.backoff_max_ms >= self.backoff_base_ms,
             "must be at least backoff_base_ms",
@@ -243,15 +243,21 @@ impl ClientConfig {
 }
 
 /// Returns a `ConfigError::Invalid` for `field` unless `is_valid` is true.
-pub(crate) fn check_field(field: &'static str, is_valid: bool, problem: &str) -> Result<(), ConfigError> {
+pub(crate) fn ensure_field_valid(
+    field: &'static str,
+    is_valid: bool,
+    problem: &str,
+) -> Result<(), ConfigError> {
     if is_valid { Ok(()) } else { Err(ConfigError::Invalid { field, problem: problem.to_owned() }) }
 }
 
-fn check_endpoint(endpoint: &str) -> Result<(), ConfigError> {
+fn validate_endpoint_address(endpoint: &str) -> Result<(), ConfigError> {
     let checked = sojourn_net::check_address(endpoint);
-    checked.or_else(|allowed| check_field("endpoints", false, &format!("{endpoint:?} is not {allowed}")))?;
+    checked.or_else(|allowed| {
+        ensure_field_valid("endpoints", false, &format!("{endpoint:?} is not {allowed}"))
+    })?;
     let has_port = sojourn_net::split_address(endpoint).is_some_and(|(_, port)| port > 0);
-    check_field("endpoints", has_port, &format!("{endpoint:?} must have a port other than 0"))
+    ensure_field_valid("endpoints", has_port, &format!("{endpoint:?} must have a port other than 0"))
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ impl Client {
     ) -> Result<Vec<SessionSummary>, Error> {
         let request = ListSessionsRequest { namespace: namespace.into(), principal: principal.into() };
         let rpc = |mut node: DirectoryRpcClient, request| async move { node.list_sessions(request).await };
-        Ok(self.send_directory_request(request, self.prepare_read(None, None), rpc).await?.sessions)
+        Ok(self.send_directory_request(request, self.settings_for_read(None, None), rpc).await?.sessions)
     }
 
     /// Revokes one of a principal's sessions. `session_ref` identifies the session, and comes from
@@ -73,7 +73,7 @@ impl Client {
         let request = GetPolicyRequest { namespace: namespace.into() };
         let rpc = |mut node: DirectoryRpcClient, request| async move { node.get_policy(request).await };
         Ok(self
-            .send_directory_request(request, self.prepare_read(None, None), rpc)
+            .send_directory_request(request, self.settings_for_read(None, None), rpc)
             .await?
             .policy
             .unwrap_or_default())
@@ -102,7 +102,7 @@ impl Client {
         let page_token = bytes::Bytes::copy_from_slice(page_token);
         let request = ListPoliciesRequest { policies_max, page_token };
         let rpc = |mut node: DirectoryRpcClient, request| async move { node.list_policies(request).await };
-        self.send_directory_request(request, self.prepare_read(None, None), rpc).await
+        self.send_directory_request(request, self.settings_for_read(None, None), rpc).await
     }
 
     /// Sends a request to the directory service, which manages principals and policies. Tries each node in

@@ -22,7 +22,9 @@ impl Client {
         let explain = |mut node: ExplainServiceClient<Channel>| async move {
             let request =
                 ExplainRequest { namespace: namespace.to_owned(), session_id: id.reveal().to_owned() };
-            self.with_request_timeout(node.explain(request)).await.map_err(AttemptError::classify)
+            self.with_request_timeout(node.explain(request))
+                .await
+                .map_err(AttemptError::classify_safe_to_repeat)
         };
         try_each_node(nodes, None, explain).await
     }

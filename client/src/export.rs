@@ -17,26 +17,26 @@ use crate::retry::{AttemptError, RetryLimits, RetryableRequest, run_with_retries
 use crate::unary::await_with_timeout;
 
 /// The maximum number of records in one import request.
-const IMPORT_RECORDS_MAX: usize = 1_024;
+const RECORDS_PER_IMPORT_REQUEST_MAX: usize = 1_024;
 
 /// The maximum number of attempts for one export or import request. Each attempt goes to the partition's next
 /// replica.
-const ATTEMPTS_MAX: u32 = 8;
+const ATTEMPTS_PER_REQUEST_MAX: u32 = 8;
 
 /// An export in progress, created by [`Client::export`].
 ///
 /// The export applies backpressure: nodes send more records only as you call [`Export::next`]. If a stream
 /// fails, the export resumes from the same position at another node.
 pub struct Export {
-    inner: Arc<ClientInner>,
+    client: Arc<ClientInner>,
     namespace: String,
     includes_tombstones: bool,
     /// The number of partitions that have been exported completely. The global partition, which stores
     /// policies and principals, is exported first.
-    partitions_done: u32,
+    exported_partition_count: u32,
     /// The last key exported from the current partition. A new stream resumes after this key.
-    after_key: Bytes,
-    stream: Option<Streaming<pb::ExportChunk>>,
+    last_exported_key: Bytes,
+    chunk_stream: Option<Streaming<pb::ExportChunk>>,
 }
 
 impl Client {
@@ -45,12 +45,12 @@ impl Client {
     #[must_use]
     pub fn export(&self, namespace: &str) -> Export {
         Export {
-            inner: self.inner.clone(),
+            client: self.inner.clone(),
             namespace: namespace.to_owned(),
             includes_tombstones: false,
-            partitions_done: 0,
-            after_key: Bytes::new(),
-            stream: None,
+            exported_partition_count: 0,
+            last_exported_key: Bytes::new(),
+            chunk_stream: None,
         }
     }
 
@@ -67,18 +67,18 @@ impl Client {
         for record in chunk.records {
             let key_prefix =
                 record.key.get(..2).and_then(|two| <[u8; 2]>::try_from(two).ok()).unwrap_or_default();
-            by_partition.entry(self.inner.partition_of_key_prefix(key_prefix)).or_default().push(record);
+            by_partition.entry(self.inner.partition_for_key_prefix(key_prefix)).or_default().push(record);
         }
         let mut totals = pb::ImportResponse::default();
         for (partition, records) in by_partition {
-            for records in records.chunks(IMPORT_RECORDS_MAX) {
+            for records in records.chunks(RECORDS_PER_IMPORT_REQUEST_MAX) {
                 let request = pb::ImportRequest {
                     namespace: namespace.to_owned(),
                     lineage: chunk.lineage.clone(),
                     fingerprint: chunk.fingerprint.clone(),
                     records: records.to_vec(),
                 };
-                totals.add(&self.import_into(partition, &request).await?);
+                totals.add(&self.import_into_partition(partition, &request).await?);
             }
         }
         Ok(totals)
@@ -104,7 +104,7 @@ impl Client {
 
     async fn list_namespaces(&self, includes_tombstones: bool) -> Result<BTreeMap<String, u64>, Error> {
         let mut sessions: BTreeMap<String, u64> = BTreeMap::new();
-        let global = self.inner.partition_count();
+        let global = self.inner.session_partition_count();
         for partition in 0..=global {
             let mut request = pb::ListNamespacesRequest { partition, ..Default::default() };
             loop {
@@ -129,7 +129,7 @@ impl Client {
         Ok(sessions)
     }
 
-    async fn import_into(
+    async fn import_into_partition(
         &self,
         partition: u32,
         request: &pb::ImportRequest,
@@ -153,7 +153,9 @@ impl Client {
     {
         let mut send = |attempt| {
             let response = self.inner.export_client_for_attempt(partition, attempt).map(&rpc);
-            async { self.with_request_timeout(response?).await.map_err(AttemptError::classify) }
+            async {
+                self.with_request_timeout(response?).await.map_err(AttemptError::classify_safe_to_repeat)
+            }
         };
         run_with_retries(self.inner.export_retry_limits(), &mut send).await
     }
@@ -170,7 +172,7 @@ impl Export {
     /// Returns the number of partitions that have been exported, and the total number of partitions.
     #[must_use]
     pub fn progress(&self) -> (u32, u32) {
-        (self.partitions_done, self.inner.partition_count() + 1)
+        (self.exported_partition_count, self.client.session_partition_count() + 1)
     }
 
     /// Returns the next chunk of records, or `None` when the export is complete.
@@ -183,14 +185,14 @@ impl Export {
         if done >= total {
             return Ok(None);
         }
-        let inner = Arc::clone(&self.inner);
+        let inner = Arc::clone(&self.client);
         let chunk = run_with_retries(inner.export_retry_limits(), self).await?;
         if let Some(record) = chunk.records.last() {
-            self.after_key = record.key.clone();
+            self.last_exported_key = record.key.clone();
         }
         if chunk.last {
-            self.partitions_done += 1;
-            (self.stream, self.after_key) = (None, Bytes::new());
+            self.exported_partition_count += 1;
+            (self.chunk_stream, self.last_exported_key) = (None, Bytes::new());
         }
         Ok(Some(chunk))
     }
@@ -198,25 +200,27 @@ impl Export {
     /// Receives the next chunk of the export. If no stream is open, first opens one to a replica of the
     /// current partition. The attempt number `attempt` determines which replica.
     async fn receive_chunk(&mut self, attempt: u32) -> Result<pb::ExportChunk, AttemptError> {
-        let timeout = self.inner.export_attempt_timeout();
-        let stream = match &mut self.stream {
+        let timeout = self.client.export_attempt_timeout();
+        let stream = match &mut self.chunk_stream {
             Some(stream) => stream,
             empty_slot => {
                 // Export the global partition first, so that an import applies the policy before the
                 // sessions.
-                let partition =
-                    self.partitions_done.checked_sub(1).unwrap_or_else(|| self.inner.partition_count());
-                let mut node = self.inner.export_client_for_attempt(partition, attempt)?;
+                let partition = self
+                    .exported_partition_count
+                    .checked_sub(1)
+                    .unwrap_or_else(|| self.client.session_partition_count());
+                let mut node = self.client.export_client_for_attempt(partition, attempt)?;
                 let request = pb::ExportRequest {
                     namespace: self.namespace.clone(),
                     partition,
-                    after_key: self.after_key.clone(),
+                    after_key: self.last_exported_key.clone(),
                     include_tombstones: self.includes_tombstones,
                 };
                 empty_slot.insert(
                     await_with_timeout(timeout, node.export(request))
                         .await
-                        .map_err(AttemptError::classify)?
+                        .map_err(AttemptError::classify_safe_to_repeat)?
                         .into_inner(),
                 )
             }
@@ -225,7 +229,7 @@ impl Export {
         // shutting down.
         let ended_early = || Error::unavailable("the export stream ended before its last chunk");
         let chunk = await_with_timeout(timeout, stream.message()).await;
-        chunk.and_then(|chunk| chunk.ok_or_else(ended_early)).map_err(AttemptError::classify)
+        chunk.and_then(|chunk| chunk.ok_or_else(ended_early)).map_err(AttemptError::classify_safe_to_repeat)
     }
 }
 
@@ -233,11 +237,11 @@ impl Export {
 impl RetryableRequest for Export {
     type Answer = pb::ExportChunk;
 
-    async fn attempt(&mut self, number: u32) -> Result<pb::ExportChunk, AttemptError> {
+    async fn send_attempt(&mut self, number: u32) -> Result<pb::ExportChunk, AttemptError> {
         let chunk = self.receive_chunk(number).await;
         if chunk.is_err() {
             // The next attempt opens a new stream, which resumes after `last_exported_key`.
-            self.stream = None;
+            self.chunk_stream = None;
         }
         chunk
     }
@@ -252,7 +256,7 @@ impl ClientInner {
     /// attempt has its own timeout.
     fn export_retry_limits(&self) -> RetryLimits<'_> {
         let backoff = Some(self.backoff(self.config.backoff_max_ms));
-        RetryLimits { attempts_max: ATTEMPTS_MAX, deadline: None, backoff }
+        RetryLimits { attempts_max: ATTEMPTS_PER_REQUEST_MAX, deadline: None, backoff }
     }
 
     /// Returns an export service client for the replica of `partition` to use in attempt number `attempt`. If
@@ -264,7 +268,8 @@ impl ClientInner {
         attempt: u32,
     ) -> Result<ExportServiceClient<Channel>, AttemptError> {
         let no_replica = || Error::unavailable("the layout has no replica for the partition");
-        self.export_client(partition, attempt).ok_or_else(|| AttemptError::classify(no_replica()))
+        self.export_client(partition, attempt)
+            .ok_or_else(|| AttemptError::classify_safe_to_repeat(no_replica()))
     }
 }
 

@@ -40,7 +40,7 @@ impl Environment {
     }
 
     /// Returns 16 random bytes, such as those of an idempotency key.
-    pub(crate) fn random_key(&self) -> [u8; 16] {
+    pub(crate) fn random_16_bytes(&self) -> [u8; 16] {
         let mut key = [0; 16];
         self.rng.lock().fill_bytes(&mut key);
         key

@@ -3,7 +3,7 @@
 /// Returns the W3C `traceparent` header value for the current span, or an empty string if the span is not
 /// part of a trace.
 #[cfg(feature = "opentelemetry")]
-pub(crate) fn traceparent() -> String {
+pub(crate) fn current_traceparent() -> String {
     use std::collections::HashMap;
 
     use opentelemetry::propagation::TextMapPropagator;
@@ -17,6 +17,6 @@ pub(crate) fn traceparent() -> String {
 
 /// Returns an empty `traceparent` header value, because the `opentelemetry` feature is disabled.
 #[cfg(not(feature = "opentelemetry"))]
-pub(crate) fn traceparent() -> String {
+pub(crate) fn current_traceparent() -> String {
     String::new()
 }

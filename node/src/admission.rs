@@ -5,43 +5,43 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use sojourn_base::security::PeerIdentity;
 use sojourn_base::status::Failure;
-use sojourn_base::transport::{Admission, BufferAccount, ClientBuffers};
+use sojourn_base::transport::{AdmissionPolicy, BufferAccount, ClientBufferBudget};
 use sojourn_membership::MembershipWatch;
-use sojourn_service::access::Access;
+use sojourn_service::access::AccessControl;
 
 /// How many bytes a gRPC connection may buffer before they count against the buffer limit that all clients
 /// share. It is large enough for the streams that the client library normally opens.
-const UNMETERED_BUFFER_BYTES: usize = 1 << 20;
+const UNMETERED_BUFFER_BYTES_PER_CONNECTION: usize = 1 << 20;
 
 /// Decides who may use the gRPC port. Other nodes are checked against the cluster membership, and clients
 /// against the grants file.
-pub(crate) struct GrpcAdmission {
-    pub(crate) members: MembershipWatch,
-    pub(crate) access: Arc<Access>,
-    pub(crate) buffers: Arc<ClientBuffers>,
+pub(crate) struct GrpcAdmissionControl {
+    pub(crate) membership: MembershipWatch,
+    pub(crate) access_control: Arc<AccessControl>,
+    pub(crate) client_buffers: Arc<ClientBufferBudget>,
 }
 
-impl Admission for GrpcAdmission {
+impl AdmissionPolicy for GrpcAdmissionControl {
     fn is_removed(&self, caller: &PeerIdentity) -> bool {
-        self.members.is_removed(caller)
+        self.membership.is_removed(caller)
     }
 
     fn may_call(&self, caller: &PeerIdentity, path: &str) -> Result<(), Failure> {
-        self.access.may_call(caller, path)
+        self.access_control.check_method_access(caller, path)
     }
 
     fn connections_max(&self, caller: &PeerIdentity) -> Option<u32> {
-        self.access.connections_max(caller)
+        self.access_control.connections_max(caller)
     }
 
     fn removed(&self, caller: &PeerIdentity) -> BoxFuture<'static, ()> {
-        let PeerIdentity::Client { name } = caller.clone() else { return self.members.removed(caller) };
-        let access = self.access.clone();
-        Box::pin(async move { access.wait_until_revoked(&name).await })
+        let PeerIdentity::Client { name } = caller.clone() else { return self.membership.removed(caller) };
+        let access = self.access_control.clone();
+        Box::pin(async move { access.wait_until_grants_revoked(&name).await })
     }
 
     fn open_buffer_account(&self, caller: &PeerIdentity) -> Option<BufferAccount> {
         matches!(caller, PeerIdentity::Client { .. })
-            .then(|| self.buffers.open_account(UNMETERED_BUFFER_BYTES))
+            .then(|| self.client_buffers.open_account(UNMETERED_BUFFER_BYTES_PER_CONNECTION))
     }
 }

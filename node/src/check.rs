@@ -14,14 +14,14 @@ use sojourn_service::access::Grants;
 use crate::run::RunError;
 
 /// How long to wait for a response from a seed, which is a node that this node contacts to join the cluster.
-const SEED_TIMEOUT: Duration = Duration::from_secs(2);
+const SEED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks for problems that would prevent the node from running. Passes warnings and progress messages to
 /// `report`.
 ///
 /// # Errors
 /// Returns every problem that was found, with advice on how to fix it.
-pub(crate) async fn check_setup(config: &Config, report: impl Fn(String)) -> Result<(), RunError> {
+pub(crate) async fn check_node_setup(config: &Config, report: impl Fn(String)) -> Result<(), RunError> {
     let env = Environment::real();
     let node = &config.node;
     let mut problems = Vec::new();
@@ -29,7 +29,7 @@ pub(crate) async fn check_setup(config: &Config, report: impl Fn(String)) -> Res
         problems.push(format!(
             "node.advertise is {:?}, which other machines cannot connect to; set it to this machine's IP \
              address or host name",
-            node.advertised()
+            node.advertised_address()
         ));
     }
     let key = ClusterKey::read(&config.keys.cluster_key_file);
@@ -50,7 +50,7 @@ pub(crate) async fn check_setup(config: &Config, report: impl Fn(String)) -> Res
         [config.console_password_files(), config.redis_password_files(), config.token_client_password_files()]
     {
         for file in files.values() {
-            match file.read() {
+            match file.read_password_hash() {
                 Ok((_, None)) => {}
                 Ok((_, Some(warning))) => report(format!("warning: {warning}")),
                 Err(problem) => problems.push(problem),
@@ -65,14 +65,14 @@ pub(crate) async fn check_setup(config: &Config, report: impl Fn(String)) -> Res
     problems.extend(tls.as_ref().err().map(ToString::to_string));
     if let (Ok(key), Ok(tls)) = (key, tls) {
         let channels = TlsChannels::new(env, tls, config.transport.clone(), node.routes.clone());
-        problems.extend(compare_seed_keys(config, &key, channels, report).await);
+        problems.extend(compare_cluster_key_with_seeds(config, &key, channels, report).await);
     }
     if problems.is_empty() { Ok(()) } else { Err(RunError::Check(problems)) }
 }
 
 /// Checks that the seed nodes have the same cluster key as this node, by comparing key fingerprints. Passes
 /// progress messages to `report`, and returns an error message for each seed whose key differs.
-async fn compare_seed_keys(
+async fn compare_cluster_key_with_seeds(
     config: &Config,
     key: &ClusterKey,
     channels: TlsChannels,
@@ -82,10 +82,11 @@ async fn compare_seed_keys(
     let key_file = config.keys.cluster_key_file.display().to_string();
     report(format!("the cluster key in {key_file} has fingerprint {ours}"));
     let node = &config.node;
-    let seeds = node.seeds.iter().filter(|seed| *seed != node.advertised());
+    let seeds = node.seeds.iter().filter(|seed| *seed != node.advertised_address());
     let mut problems = Vec::new();
     let seed_fingerprints =
-        fetch_key_fingerprints(seeds.clone(), &node.cluster_id, Arc::new(channels), SEED_TIMEOUT).await;
+        fetch_key_fingerprints(seeds.clone(), &node.cluster_id, Arc::new(channels), SEED_RESPONSE_TIMEOUT)
+            .await;
     let is_unresponsive =
         |seed: &&String| seed_fingerprints.iter().all(|(responding, _)| responding != *seed);
     let unresponsive: Vec<&str> = seeds.clone().filter(is_unresponsive).map(String::as_str).collect();

@@ -9,22 +9,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use clap::{CommandFactory, Parser};
 use sojourn_base::env::Environment;
 use sojourn_base::security::ClusterKey;
-use sojourn_base::telemetry::{Logs, cores, default_record_cache_bytes, record_cache_bytes_for_budget};
+use sojourn_base::telemetry::{
+    Logs, available_cpu_cores, default_record_cache_bytes, record_cache_bytes_for_budget,
+};
 use sojourn_config::Config;
 use sojourn_model::tokens::TokenIssuer;
-use sojourn_storage::store::{EncryptedStore, SledStore, Store, claim_format};
+use sojourn_storage::store::{EncryptedStore, SledStore, Store, check_and_upgrade_format_version};
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 
 use crate::console;
 use crate::recover::recover_majority;
-use crate::run::{Process, RunError, run_in_process};
+use crate::run::{ProcessContext, RunError, run_in_process};
 use crate::{check, disk_watch, http_server, open_files, probes, supervisor, token_endpoints};
 
 /// The Sojourn server. Runs one node of a cluster.
 #[derive(Debug, Parser)]
 #[command(name = "sojournd", version)]
-struct Arguments {
+struct DaemonArguments {
     /// Path to the TOML configuration file.
     #[arg(long, value_name = "FILE", required_unless_present = "print_default_config")]
     config: Option<PathBuf>,
@@ -57,13 +59,13 @@ struct Arguments {
 /// Returns the command-line definition of `sojournd`, for generating its man page.
 #[must_use]
 pub fn command() -> clap::Command {
-    Arguments::command()
+    DaemonArguments::command()
 }
 
 /// Runs `sojournd` with this process's command-line arguments, and returns its exit code when it stops.
 #[must_use]
 pub fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = DaemonArguments::parse();
     match run_command(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -79,20 +81,20 @@ fn print_error(error: &RunError) {
 }
 
 #[allow(clippy::print_stdout, reason = "it is what was asked for")]
-fn run_command(arguments: &Arguments) -> Result<(), RunError> {
+fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
     if arguments.print_default_config {
-        print!("{}", Config::default_text());
+        print!("{}", Config::default_toml());
         return Ok(());
     }
     let Some(path) = &arguments.config else { return Ok(()) };
     let mut config = Config::read(path)?;
     if arguments.health {
         return build_runtime()?
-            .block_on(probes::check_ready(&config.api.health_listen))
+            .block_on(probes::check_node_ready(&config.api.health_listen))
             .map_err(RunError::Health);
     }
     if arguments.check {
-        build_runtime()?.block_on(check::check_setup(&config, |message| println!("{message}")))?;
+        build_runtime()?.block_on(check::check_node_setup(&config, |message| println!("{message}")))?;
         println!("{} is valid", path.display());
         return Ok(());
     }
@@ -110,11 +112,11 @@ fn run_command(arguments: &Arguments) -> Result<(), RunError> {
     };
     let should_restart = AtomicBool::new(false);
     let outcome = runtime.block_on(async {
-        let process = Process {
-            reload_requests: listen_for_sighup()?,
+        let process = ProcessContext {
+            reload_notify: listen_for_sighup()?,
             logs: Some(logs.clone()),
-            cores: cores(),
-            ..Process::default()
+            cores: available_cpu_cores(),
+            ..ProcessContext::default()
         };
         let stop_signal = shutdown_signal()?;
         let disk_recovered =
@@ -126,40 +128,42 @@ fn run_command(arguments: &Arguments) -> Result<(), RunError> {
                 () = disk_recovered => should_restart.store(true, Ordering::Relaxed),
             }
         };
-        let store = open_store(&config, &env)?;
+        let store = open_encrypted_store(&config, &env)?;
         if arguments.recover_majority {
             println!("{}", recover_majority(&config, &env, store, &arguments.lost).await?);
             return Ok(());
         }
-        open_files::fit_connection_limits(&mut config);
+        open_files::fit_connections_to_open_file_limit(&mut config);
         let address = config.api.health_listen.clone();
         let connections_max = config.api.http_connections_max;
-        let routes = operations_routes(&config, &process, &env)?;
+        let routes = build_operations_router(&config, &process, &env)?;
         let spawn = env.spawn.clone();
         tokio::select! {
             node_result = run_in_process(&process, config, env, store, shutdown) => node_result,
-            served = http_server::serve(&address, connections_max, routes, &*spawn), if !address.is_empty() => {
+            served = http_server::serve_http(&address, connections_max, routes, &*spawn), if !address.is_empty() => {
                 let detail = served.err().map_or_else(String::new, |error| error.to_string());
                 Err(RunError::Health(format!("cannot listen on {address} (api.health_listen): {detail}")))
             }
             () = supervisor::run_systemd_notifier(process.serving.watch()) => Ok(()),
         }
     });
-    logs.finish();
+    logs.shut_down_tracing();
     // The node has already had its graceful shutdown period, so wait only briefly for the remaining tasks.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     match outcome {
         Ok(()) if !should_restart.into_inner() => Ok(()),
-        Ok(()) | Err(RunError::Restart) => Err(RunError::Anew(disk_watch::restart_process())),
+        Ok(()) | Err(RunError::RestartAfterDiskRollback) => {
+            Err(RunError::Anew(disk_watch::restart_process()))
+        }
         Err(error) => Err(error),
     }
 }
 
 /// Builds the router for the plain HTTP operations port, which serves health probes, metrics, the token
 /// endpoints and the web console.
-fn operations_routes(
+fn build_operations_router(
     config: &Config,
-    process: &Process,
+    process: &ProcessContext,
     env: &Environment,
 ) -> Result<axum::Router, RunError> {
     let metrics_login = config.api.metrics_need_login.then(|| process.token_endpoints.clone());
@@ -168,15 +172,15 @@ fn operations_routes(
     let listen_host = sojourn_net::split_address(&config.api.health_listen).map(|(host, _)| host);
     let local_hosts = listen_host.into_iter().chain([config.node.advertised_host()]).map(str::to_owned);
     let console_hosts = local_hosts.chain(config.api.console_hosts.clone()).collect();
-    Ok(probes::routes(
+    Ok(probes::probe_routes(
         process.serving.clone(),
         process.metrics.clone(),
         metrics_login,
         tokens,
         env.clock.clone(),
     )
-    .merge(console::routes(process.console.clone(), console_hosts))
-    .merge(token_endpoints::routes(process.token_endpoints.clone())))
+    .merge(console::console_routes(process.console.clone(), console_hosts))
+    .merge(token_endpoints::token_routes(process.token_endpoints.clone())))
 }
 
 fn build_runtime() -> Result<Runtime, RunError> {
@@ -185,13 +189,13 @@ fn build_runtime() -> Result<Runtime, RunError> {
 }
 
 /// Opens the database in the data directory, and wraps it in a store that encrypts data at rest.
-fn open_store(config: &Config, env: &Environment) -> Result<Arc<dyn Store>, RunError> {
+fn open_encrypted_store(config: &Config, env: &Environment) -> Result<Arc<dyn Store>, RunError> {
     let key = ClusterKey::read(&config.keys.cluster_key_file)?;
     let sled = SledStore::open(&config.node.data_dir, config.store.clone())?;
-    claim_format(&*sled)?;
+    check_and_upgrade_format_version(&*sled)?;
     sled.start_maintenance(env);
     let disk_keys = config.keys.disk_keys()?;
-    Ok(Arc::new(EncryptedStore::open_with(sled, &key.at_rest_key(), disk_keys.as_ref(), &env.rng)?))
+    Ok(Arc::new(EncryptedStore::open_with_disk_keys(sled, &key.at_rest_key(), disk_keys.as_ref(), &env.rng)?))
 }
 
 /// Returns a `Notify` that is signaled on every SIGHUP, the conventional request for a daemon to reload its

@@ -13,19 +13,19 @@ use tokio_util::sync::CancellationToken;
 
 /// The size of the file that is written to test whether a failed disk has recovered, in bytes. A smaller file
 /// could succeed on a nearly full disk, which would then fail again right after the node restarts.
-const TEST_WRITE_BYTES: usize = 16 << 20;
+const DISK_PROBE_FILE_BYTES: usize = 16 << 20;
 
 /// How often to test whether a failed disk is writable again.
-const TEST_WRITE_INTERVAL: Duration = Duration::from_secs(2);
+const DISK_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Waits for `failed` to signal a disk failure, and then until the data directory is writable again.
 pub(crate) async fn wait_for_disk_recovery(failed: CancellationToken, data_dir: PathBuf) {
     failed.cancelled().await;
     tracing::error!("a disk write failed; the node will restart itself when the disk recovers");
     loop {
-        tokio::time::sleep(TEST_WRITE_INTERVAL).await;
+        tokio::time::sleep(DISK_PROBE_INTERVAL).await;
         let dir = data_dir.clone();
-        let result = tokio::task::spawn_blocking(move || write_test_file(&dir)).await;
+        let result = tokio::task::spawn_blocking(move || write_disk_probe_file(&dir)).await;
         match result.unwrap_or_else(|error| Err(io::Error::other(error))) {
             Ok(()) => return,
             Err(error) => tracing::debug!(%error, "the disk is still not writable"),
@@ -33,10 +33,10 @@ pub(crate) async fn wait_for_disk_recovery(failed: CancellationToken, data_dir: 
     }
 }
 
-fn write_test_file(data_dir: &Path) -> io::Result<()> {
+fn write_disk_probe_file(data_dir: &Path) -> io::Result<()> {
     let path = data_dir.join("write-test");
     let written = File::create(&path).and_then(|mut file| {
-        file.write_all(&vec![0; TEST_WRITE_BYTES])?;
+        file.write_all(&vec![0; DISK_PROBE_FILE_BYTES])?;
         file.sync_all()
     });
     // Remove the file even if the write failed, so that a partial file does not occupy disk space.

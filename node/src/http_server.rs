@@ -14,18 +14,18 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use sojourn_base::env::{Connection, Spawn};
-use sojourn_base::transport::{ConnectionSlot, EvictingSlots};
+use sojourn_base::transport::{ConnectionSlot, LruConnectionSlots};
 use tokio::net::TcpListener;
 use tower::ServiceExt;
 
 /// How long a connection may take to send the headers of its next request.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const REQUEST_HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum time from receiving a request's headers until its response starts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const HEADER_BYTES_MAX: usize = 64 << 10;
+const REQUEST_HEADER_BYTES_MAX: usize = 64 << 10;
 /// The maximum size of a request body, in bytes. It is large enough for the largest access token, which is 16
 /// KiB.
-const BODY_BYTES_MAX: usize = 32 << 10;
+const REQUEST_BODY_BYTES_MAX: usize = 32 << 10;
 /// How long to wait before trying again after accepting a connection has failed.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -33,15 +33,15 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 ///
 /// # Errors
 /// Fails if the address is in use or does not belong to this machine.
-pub(crate) async fn serve(
+pub(crate) async fn serve_http(
     address: &str,
     connections_max: usize,
     routes: Router,
     spawn: &dyn Spawn,
 ) -> io::Result<()> {
     let listener = TcpListener::bind(address).await?;
-    let routes = routes.layer(DefaultBodyLimit::max(BODY_BYTES_MAX));
-    let slots = EvictingSlots::new(connections_max);
+    let routes = routes.layer(DefaultBodyLimit::max(REQUEST_BODY_BYTES_MAX));
+    let slots = LruConnectionSlots::new(connections_max);
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
@@ -61,16 +61,16 @@ pub(crate) async fn serve(
 
 async fn serve_connection(stream: impl Connection, from: SocketAddr, slot: ConnectionSlot, routes: Router) {
     let service = service_fn(|mut request: Request<Incoming>| {
-        slot.touch();
+        slot.mark_active();
         request.extensions_mut().insert(ConnectInfo(from));
         handle_request(routes.clone(), request)
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(IDLE_TIMEOUT)
-        .max_buf_size(HEADER_BYTES_MAX)
+        .header_read_timeout(REQUEST_HEADER_TIMEOUT)
+        .max_buf_size(REQUEST_HEADER_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
-    if let Some(Err(error)) = slot.evicted.run_until_cancelled(connection).await {
+    if let Some(Err(error)) = slot.eviction_token.run_until_cancelled(connection).await {
         tracing::debug!(%from, %error, "HTTP connection failed");
     }
 }
@@ -109,10 +109,10 @@ mod tests {
             let served = serve_connection(
                 server,
                 ([127, 0, 0, 1], 1).into(),
-                EvictingSlots::new(1).acquire().await,
+                LruConnectionSlots::new(1).acquire().await,
                 routes,
             );
-            tokio::time::timeout(IDLE_TIMEOUT + REQUEST_TIMEOUT, served).await.expect(sent);
+            tokio::time::timeout(REQUEST_HEADER_TIMEOUT + REQUEST_TIMEOUT, served).await.expect(sent);
             let mut response = String::new();
             client.read_to_string(&mut response).await.unwrap();
             assert_eq!(response.get(..12).unwrap_or_default(), status, "{sent}");

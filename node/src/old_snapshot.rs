@@ -8,8 +8,8 @@ use crate::run::RunError;
 
 /// Waits for the engine to detect that this node was started from an old disk snapshot, and takes the
 /// required action. Returns only if the node must stop or restart.
-pub(crate) async fn watch_for_rollback(engine: &Engine, members: &MembershipHandle) -> RunError {
-    let mut rollbacks = engine.subscribe_rollbacks();
+pub(crate) async fn watch_for_disk_rollback(engine: &Engine, members: &MembershipHandle) -> RunError {
+    let mut rollbacks = engine.subscribe_disk_rollbacks();
     loop {
         let detected = *rollbacks.borrow_and_update();
         if let Some(rollback) = detected {
@@ -21,11 +21,11 @@ pub(crate) async fn watch_for_rollback(engine: &Engine, members: &MembershipHand
             // The Raft log was rolled back too, so this node must stay out of elections until it has the
             // committed entries again.
             members.abstain_until_caught_up();
-            if let Err(error) = engine.store_rollback(rollback).await {
+            if let Err(error) = engine.persist_rollback_marker(rollback).await {
                 return error.into();
             }
-            if rollback != RollbackAction::CatchUp {
-                return RunError::Restart;
+            if rollback != RollbackAction::CatchUpFromPeers {
+                return RunError::RestartAfterDiskRollback;
             }
         }
         if rollbacks.changed().await.is_err() {

@@ -4,13 +4,13 @@ use sojourn_config::Config;
 
 /// The lowest value to which a port's connection limit is reduced when the process has too few file
 /// descriptors.
-const CONNECTIONS_MIN: usize = 16;
+const SCALED_CONNECTION_LIMIT_MIN: usize = 16;
 
 /// Raises the process's open file limit as far as the operating system allows. Then lowers the configured
 /// connection limits if they need more file descriptors than that.
-pub(crate) fn fit_connection_limits(config: &mut Config) {
+pub(crate) fn fit_connections_to_open_file_limit(config: &mut Config) {
     if let Some(limit) = raise_open_file_limit()
-        && scale_down_limits(config, limit)
+        && scale_down_connection_limits(config, limit)
     {
         tracing::warn!(
             open_files_max = limit,
@@ -39,7 +39,7 @@ fn raise_open_file_limit() -> Option<usize> {
 
 /// Reduces the connection limits of all ports by the same factor, so that they fit in `open_files_max` file
 /// descriptors. Returns whether a reduction was necessary.
-fn scale_down_limits(config: &mut Config, open_files_max: usize) -> bool {
+fn scale_down_connection_limits(config: &mut Config, open_files_max: usize) -> bool {
     let mut limits = vec![&mut config.transport.connections_max];
     limits.extend((!config.redis.listen.is_empty()).then_some(&mut config.redis.connections_max));
     limits.extend((!config.api.health_listen.is_empty()).then_some(&mut config.api.http_connections_max));
@@ -52,7 +52,7 @@ fn scale_down_limits(config: &mut Config, open_files_max: usize) -> bool {
         return false;
     }
     for limit in limits {
-        *limit = (*limit * available / needed).max(CONNECTIONS_MIN).min(*limit);
+        *limit = (*limit * available / needed).max(SCALED_CONNECTION_LIMIT_MIN).min(*limit);
     }
     true
 }
@@ -63,11 +63,11 @@ mod tests {
 
     #[test]
     fn lowers_limits_only_if_they_exceed_open_file_limit() {
-        let mut config = Config::parse(&Config::default_text()).unwrap();
+        let mut config = Config::parse(&Config::default_toml()).unwrap();
         config.redis.listen = "127.0.0.1:1".to_owned();
         config.api.health_listen = "127.0.0.1:2".to_owned();
         let mut fitted = |open_files_max| {
-            scale_down_limits(&mut config, open_files_max);
+            scale_down_connection_limits(&mut config, open_files_max);
             [config.transport.connections_max, config.redis.connections_max, config.api.http_connections_max]
         };
         assert_eq!(fitted(65_536), [10_000, 10_000, 1_024]);

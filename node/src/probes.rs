@@ -34,7 +34,7 @@ const JWKS_CONTENT_TYPE: &str = "application/jwk-set+json";
 ///
 /// `/metrics` is available once the node has started. If `metrics_login` is set, it requires HTTP Basic
 /// authentication as one of the clients in `api.token_clients`.
-pub(crate) fn routes(
+pub(crate) fn probe_routes(
     readiness: Arc<Readiness>,
     metrics: Arc<OnceLock<Metrics>>,
     metrics_login: Option<token_endpoints::SharedTokenEndpoints>,
@@ -48,7 +48,9 @@ pub(crate) fn routes(
     };
     let lag_source = metrics.clone();
     let ready = move |uri: Uri| {
-        let response = readyz(uri.query(), readiness.is_ready(), || lag_source.get().map(Metrics::lag));
+        let response = readyz_response(uri.query(), readiness.is_ready(), || {
+            lag_source.get().map(Metrics::catch_up_lag)
+        });
         async move { response }
     };
     Router::new()
@@ -60,7 +62,7 @@ pub(crate) fn routes(
 
 /// Builds the response to `/readyz`. If the query has `max_lag=DURATION`, a node whose replication lag
 /// exceeds that duration is reported as not ready.
-fn readyz(
+fn readyz_response(
     query: Option<&str>,
     is_ready: bool,
     lag: impl FnOnce() -> Option<Duration>,
@@ -86,7 +88,7 @@ fn readyz(
 ///
 /// # Errors
 /// Fails if `address` is empty, or if the node is not ready or does not respond.
-pub(crate) async fn check_ready(address: &str) -> Result<(), String> {
+pub(crate) async fn check_node_ready(address: &str) -> Result<(), String> {
     if address.is_empty() {
         return Err("cannot check the node's health because api.health_listen is not set".to_owned());
     }
@@ -117,14 +119,15 @@ async fn serve_metrics(
     headers: HeaderMap,
 ) -> Response {
     if let Some(login) = login
-        && let Some(rejection) = token_endpoints::reject_unauthorized_scrape(&login, from, &headers).await
+        && let Some(rejection) =
+            token_endpoints::reject_unauthorized_metrics_request(&login, from, &headers).await
     {
         return rejection;
     }
     let Some(metrics) = metrics.get() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the node is starting\n").into_response();
     };
-    match metrics.text().await {
+    match metrics.render_text().await {
         Ok(text) => ([(CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response(),
         Err(error) => {
             tracing::error!(%error, "cannot encode metrics");
@@ -139,7 +142,8 @@ mod tests {
 
     #[test]
     fn readyz_checks_lag_only_with_max_lag_parameter() {
-        let status = |query, is_ready| readyz(query, is_ready, || Some(Duration::from_secs(7))).0.as_u16();
+        let status =
+            |query, is_ready| readyz_response(query, is_ready, || Some(Duration::from_secs(7))).0.as_u16();
         assert_eq!(status(None, true), 200);
         assert_eq!(status(Some("nocache=1"), true), 200);
         assert_eq!(status(Some("nocache=1&max_lag=5s"), true), 503);

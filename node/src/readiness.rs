@@ -51,7 +51,7 @@ pub(crate) fn spawn_readiness_task(
 /// Spawns the task that tells replication whether this node can serve requests, which is true while it is
 /// ready and its disk is writable. Only such a node may own a partition, which means committing that
 /// partition's Redis writes.
-pub(crate) fn spawn_serving_task(
+pub(crate) fn spawn_serving_state_reporter(
     readiness: &Readiness,
     engine: Arc<Engine>,
     replication: Arc<Replication>,
@@ -62,15 +62,15 @@ pub(crate) fn spawn_serving_task(
     let stopping = stopping.clone();
     let task = async move {
         while !stopping.is_cancelled() {
-            let is_healthy = engine.health().is_ok();
-            replication.set_serving(*is_ready.borrow_and_update() && is_healthy);
+            let is_healthy = engine.check_writable().is_ok();
+            replication.set_serving_requests(*is_ready.borrow_and_update() && is_healthy);
             tokio::select! {
                 () = stopping.cancelled() => {}
                 () = engine.wait_for_failure(), if is_healthy => {}
                 changed = is_ready.changed() => if changed.is_err() { break },
             }
         }
-        replication.set_serving(false);
+        replication.set_serving_requests(false);
     };
     env.spawn.spawn("run.serving", Box::pin(task));
 }

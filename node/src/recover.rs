@@ -41,15 +41,19 @@ pub async fn recover_majority(
     let timeout = Duration::from_millis(config.membership.call_timeout_ms);
     let others = survivor.other_nodes();
     let queries = others.iter().map(|node| {
-        let query = tokio::time::timeout(timeout, query_peer(&channels, node, survivor.log_end()));
+        let query =
+            tokio::time::timeout(timeout, query_peer_recovery_status(&channels, node, survivor.log_end()));
         async move { Some((node.replica, query.await.ok()??)) }
     });
     let reports: BTreeMap<ReplicaId, RecoveryPeerStatus> =
         join_all(queries).await.into_iter().flatten().collect();
-    if let Err(RecoveryError::Silent(names)) = survivor.check(&reports, lost) {
+    if let Err(RecoveryError::Silent(names)) = survivor.check_can_recover(&reports, lost) {
         let all_lost: Vec<String> = lost.iter().chain(&names).cloned().collect();
         let losses = survivor.losses(&all_lost);
-        tracing::warn!("result of recovering without the unresponsive nodes: {}", describe_losses(&losses));
+        tracing::warn!(
+            "result of recovering without the unresponsive nodes: {}",
+            describe_recovery_losses(&losses)
+        );
         return Err(MembershipError::Unfit(RecoveryError::Silent(names)).into());
     }
     let losses = survivor.recover(&disk, &reports, lost).await?;
@@ -57,13 +61,13 @@ pub async fn recover_majority(
         "{}\nStart this node now; the other surviving nodes will follow it automatically. Never start a lost \
          node with its old data directory, because the cluster will reject it. With an empty data directory \
          it joins as a new node, and it can keep its old name.",
-        describe_losses(&losses)
+        describe_recovery_losses(&losses)
     ))
 }
 
 /// Asks `node` for the position of its last Raft log entry, and for the peers that it is connected to.
 /// Returns `None` if it does not respond.
-async fn query_peer(
+async fn query_peer_recovery_status(
     channels: &TlsChannels,
     node: &Node,
     local_log_end: (u64, u64),
@@ -85,7 +89,7 @@ async fn query_peer(
     Some(RecoveryPeerStatus { log_end, linked })
 }
 
-fn describe_losses(losses: &RecoveryLosses) -> String {
+fn describe_recovery_losses(losses: &RecoveryLosses) -> String {
     let mut text = format!(
         "Nodes removed: {}. Writes that had not reached any other node are lost, as are membership changes \
          known only to these nodes.",

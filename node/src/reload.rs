@@ -5,33 +5,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::env::Environment;
-use sojourn_base::security::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, Passwords, TlsFiles};
+use sojourn_base::security::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, PasswordStore, TlsFiles};
 use sojourn_config::Config;
-use sojourn_service::access::{Access, Grants};
+use sojourn_service::access::{AccessControl, Grants};
 use tokio::sync::Notify;
 use zeroize::Zeroizing;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const FILE_CHANGE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a changed file must stay the same before it is reloaded. Editors truncate a file before they
 /// write it, and loading an empty grants file would revoke every client's access and close its streams.
-const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(100);
-const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+const RELOAD_DEBOUNCE_INTERVAL: Duration = Duration::from_millis(100);
+const CERTIFICATE_EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Content hashes of the TLS files and the grants file, for detecting changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct FileHashes {
-    tls: blake3::Hash,
-    grants: blake3::Hash,
+pub(crate) struct WatchedFileHashes {
+    tls_files_hash: blake3::Hash,
+    grants_file_hash: blake3::Hash,
 }
 
-impl FileHashes {
+impl WatchedFileHashes {
     /// Hashes the TLS files and the grants file in `config`. Call this before loading the files. If a file
     /// changes between the two steps, the next poll then sees a different hash and reloads it.
-    pub(crate) fn compute(config: &Config) -> Self {
+    pub(crate) fn from_config(config: &Config) -> Self {
         let TlsFiles { cert_file, key_file, ca_file, crl_file } = &config.tls;
         Self {
-            tls: hash_files([cert_file, key_file, ca_file].into_iter().chain(crl_file)),
-            grants: hash_files([&config.access.grants_file]),
+            tls_files_hash: hash_files([cert_file, key_file, ca_file].into_iter().chain(crl_file)),
+            grants_file_hash: hash_files([&config.access.grants_file]),
         }
     }
 }
@@ -46,43 +46,47 @@ fn hash_files<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> blake3::Hash 
 }
 
 /// The background task that reloads certificates, access grants and passwords when their files change.
-pub(crate) struct Reloader {
+pub(crate) struct CredentialReloader {
     pub(crate) config: Config,
     pub(crate) env: Environment,
     pub(crate) tls: NodeTls,
-    pub(crate) access: Arc<Access>,
-    pub(crate) passwords: Vec<Arc<Passwords>>,
+    pub(crate) access_control: Arc<AccessControl>,
+    pub(crate) password_sets: Vec<Arc<PasswordStore>>,
     /// Notified to request an immediate reload, without waiting for the next poll.
-    pub(crate) reload_requests: Arc<Notify>,
+    pub(crate) reload_notify: Arc<Notify>,
 }
 
-impl Reloader {
+impl CredentialReloader {
     /// Polls the certificate, grants and password files, and reloads those that change, until the runtime
     /// shuts down. If a changed file is invalid, its previous content stays in effect.
-    pub(crate) async fn run(self, mut loaded: FileHashes) -> Option<()> {
+    pub(crate) async fn run(self, mut loaded: WatchedFileHashes) -> Option<()> {
         let reloader = Arc::new(self);
         let mut next_warning = Duration::ZERO;
         loop {
             reloader.warn_if_certificate_expires_soon(&mut next_warning);
             let is_requested =
-                tokio::time::timeout(POLL_INTERVAL, reloader.reload_requests.notified()).await.is_ok();
+                tokio::time::timeout(FILE_CHANGE_POLL_INTERVAL, reloader.reload_notify.notified())
+                    .await
+                    .is_ok();
             let mut current =
-                reloader.run_on_blocking_thread(|this| FileHashes::compute(&this.config)).await?;
+                reloader.run_on_blocking_thread(|this| WatchedFileHashes::from_config(&this.config)).await?;
             let mut previous = loaded;
             // Wait until two consecutive reads agree, so that a partially written file is not loaded.
             while current != previous && !is_requested {
-                tokio::time::sleep(DEBOUNCE_INTERVAL).await;
+                tokio::time::sleep(RELOAD_DEBOUNCE_INTERVAL).await;
                 previous = current;
-                current = reloader.run_on_blocking_thread(|this| FileHashes::compute(&this.config)).await?;
+                current = reloader
+                    .run_on_blocking_thread(|this| WatchedFileHashes::from_config(&this.config))
+                    .await?;
             }
             let reload = move |this: &Self| {
-                if is_requested || current.tls != loaded.tls {
+                if is_requested || current.tls_files_hash != loaded.tls_files_hash {
                     this.reload_tls();
                 }
-                if current.grants != loaded.grants {
+                if current.grants_file_hash != loaded.grants_file_hash {
                     this.reload_grants();
                 }
-                this.passwords.iter().for_each(|passwords| passwords.reload());
+                this.password_sets.iter().for_each(|passwords| passwords.reload());
             };
             reloader.run_on_blocking_thread(reload).await?;
             // Update the hashes even if a reload failed, so that the same invalid file is not reported on
@@ -105,7 +109,7 @@ impl Reloader {
             Ok(renewed) => {
                 self.tls.renew(&renewed);
                 tracing::info!(
-                    days_left = self.tls.days_left(),
+                    days_left = self.tls.days_until_certificate_expiry(),
                     "reloaded the TLS certificates; new connections will use them"
                 );
             }
@@ -121,7 +125,7 @@ impl Reloader {
     fn reload_grants(&self) {
         match Grants::read(&self.config.access.grants_file) {
             Ok(grants) => {
-                self.access.replace_grants(grants);
+                self.access_control.replace_grants(grants);
                 tracing::info!("reloaded the grants file");
             }
             Err(error) => {
@@ -135,9 +139,9 @@ impl Reloader {
 
     fn warn_if_certificate_expires_soon(&self, next_warning: &mut Duration) {
         let now = self.env.clock.monotonic();
-        let days_left = self.tls.days_left();
+        let days_left = self.tls.days_until_certificate_expiry();
         if days_left < CERTIFICATE_EXPIRY_WARNING_DAYS && now >= *next_warning {
-            *next_warning = now + EXPIRY_WARNING_INTERVAL;
+            *next_warning = now + CERTIFICATE_EXPIRY_WARNING_INTERVAL;
             tracing::warn!(days_left, "this node's certificate expires soon; renew it");
         }
     }

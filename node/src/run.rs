@@ -8,10 +8,10 @@ use futures::FutureExt;
 use futures::future::FusedFuture;
 use sojourn_base::env::Environment;
 use sojourn_base::security::keys::KeyError;
-use sojourn_base::security::{ClusterKey, NodeTls, Passwords, TlsError};
+use sojourn_base::security::{ClusterKey, NodeTls, PasswordStore, TlsError};
 use sojourn_base::telemetry::{Counters, Logs, Readiness};
 use sojourn_base::transport::{
-    ClientBuffers, PeerChannels, SharedListener, TlsChannels, TransportError, serve_while,
+    ClientBufferBudget, PeerChannels, SharedListener, TlsChannels, TransportError, serve_while,
     serve_with_admission, startup_routes,
 };
 use sojourn_config::{Config, ConfigError};
@@ -20,22 +20,22 @@ use sojourn_membership::{LocalNode, MembershipError, MembershipHandle, StartupSe
 use sojourn_model::tokens::TokenIssuer;
 use sojourn_redis::{RedisListener, RedisParts, RedisServer};
 use sojourn_replication::Replication;
-use sojourn_service::access::{Access, Grants, GrantsError};
-use sojourn_service::audit::Audit;
+use sojourn_service::access::{AccessControl, Grants, GrantsError};
+use sojourn_service::audit::AuditLog;
 use sojourn_storage::engine::{Engine, EngineConfig, EngineError};
 use sojourn_storage::store::{Store, StoreError};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::admission::GrpcAdmission;
+use crate::admission::GrpcAdmissionControl;
 use crate::console::{Console, ConsoleParts};
 use crate::old_snapshot;
-use crate::readiness::{spawn_readiness_task, spawn_serving_task};
-use crate::reload::{FileHashes, Reloader};
+use crate::readiness::{spawn_readiness_task, spawn_serving_state_reporter};
+use crate::reload::{CredentialReloader, WatchedFileHashes};
 
 /// How long to wait during shutdown for idle connections to close.
-const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+const IDLE_CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An error that prevents a node from starting, or that stops it early.
 #[derive(Debug, thiserror::Error)]
@@ -100,7 +100,7 @@ pub enum RunError {
     /// The node was started from an old disk snapshot, and must restart to recover. It has already recorded
     /// on disk what the next startup needs.
     #[error("this node started from an old snapshot of its disk and must be restarted")]
-    Restart,
+    RestartAfterDiskRollback,
     /// The process needed to restart itself, but could not. It must be started again by a supervisor or an
     /// operator.
     #[error("the process cannot restart itself and must be started again: {0}")]
@@ -113,11 +113,11 @@ pub enum RunError {
 /// The state that a node shares with the process that runs it, such as its readiness, metrics and web
 /// console.
 #[derive(Clone, Default)]
-pub struct Process {
+pub struct ProcessContext {
     /// Whether the node is ready to serve traffic. The health probes report this value.
     pub serving: Arc<Readiness>,
     /// Signals the node to reload its certificates, access grants and passwords immediately.
-    pub reload_requests: Arc<Notify>,
+    pub reload_notify: Arc<Notify>,
     /// The node's metrics. The cell is empty until the node has started.
     pub metrics: Arc<OnceLock<Metrics>>,
     /// The HTTP endpoints for token introspection and revocation. The cell is empty until the node has
@@ -143,7 +143,7 @@ pub async fn run(
     store: Arc<dyn Store>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
-    run_in_process(&Process::default(), config, env, store, shutdown).await
+    run_in_process(&ProcessContext::default(), config, env, store, shutdown).await
 }
 
 /// Runs a node until `shutdown` completes or a fatal error occurs, and shares its readiness, metrics and
@@ -158,7 +158,7 @@ pub async fn run(
 /// # Errors
 /// Returns the error that prevented the node from starting, or that stopped it.
 pub async fn run_in_process(
-    process: &Process,
+    process: &ProcessContext,
     config: Config,
     env: Environment,
     store: Arc<dyn Store>,
@@ -166,7 +166,7 @@ pub async fn run_in_process(
 ) -> Result<(), RunError> {
     config.validate()?;
     // Hash the files before loading them, so that the reloader notices a change in between.
-    let file_hashes = FileHashes::compute(&config);
+    let file_hashes = WatchedFileHashes::from_config(&config);
     let key = ClusterKey::read(&config.keys.cluster_key_file)?;
     let cluster_id = &config.node.cluster_id;
     let identity = config.node.identity();
@@ -181,23 +181,30 @@ pub async fn run_in_process(
             "problem with this node's certificate: {problem}"
         );
     }
-    let mut redis = RedisPort::open(&config, &tls, &env).await?;
-    let token_clients = Arc::new(Passwords::read(config.token_client_password_files()));
+    let mut redis = RedisPort::bind(&config, &tls, &env).await?;
+    let token_clients = Arc::new(PasswordStore::from_files(config.token_client_password_files()));
     if let Some(problem) = token_clients.load_error() {
         return Err(RunError::TokenClients(problem));
     }
     // An unusable console password does not prevent startup. The console reports the problem at each login
     // attempt instead.
-    let console_password = Arc::new(Passwords::read(config.console_password_files()));
-    let access = init_access_control(&config, &key, &env)?;
+    let console_password = Arc::new(PasswordStore::from_files(config.console_password_files()));
+    let access_control = init_access_control(&config, &key, &env)?;
     let listener = SharedListener::new(listener);
     let startup_service = StartupService::default();
     // Boxed because the wrapper below would otherwise hold several copies of this large future.
-    let start =
-        Box::pin(Node::start(&config, &env, &store, &key, (&tls, &access), &startup_service, process));
+    let start = Box::pin(RunningNode::start(
+        &config,
+        &env,
+        &store,
+        &key,
+        (&tls, &access_control),
+        &startup_service,
+        process,
+    ));
     let start = async {
         match &mut redis {
-            Some(redis) => redis.listener.report_loading_during(start).await,
+            Some(redis) => redis.listener.reply_loading_until(start).await,
             None => start.await,
         }
     };
@@ -210,10 +217,10 @@ pub async fn run_in_process(
     };
     tracing::info!(
         cluster = cluster_id, cluster_key = %key.fingerprint(), node = config.node.name, region = config.node.region,
-        replica = %node.members.replica_id(), address = config.node.advertised(), "node is up"
+        replica = %node.membership_handle.replica_id(), address = config.node.advertised_address(), "node is up"
     );
     if config.node.advertises_wildcard_address() {
-        let advertise = config.node.advertised();
+        let advertise = config.node.advertised_address();
         tracing::warn!(
             advertise,
             "other machines cannot connect to the advertised address; set node.advertise to this machine's \
@@ -221,54 +228,60 @@ pub async fn run_in_process(
         );
     }
     // Each process runs only one node, so these cells are still empty.
-    let _ = process.metrics.set(node.api.metrics());
-    let _ = process.token_endpoints.set(node.api.token_endpoints(token_clients.clone()));
+    let _ = process.metrics.set(node.grpc_api.metrics());
+    let _ = process.token_endpoints.set(node.grpc_api.token_endpoints(token_clients.clone()));
     let _ = process.console.set(Console::new(ConsoleParts {
-        here: node.api.console_routes(),
-        own: node.members.replica_id(),
-        membership: node.members.watch(),
-        channels: node.channels.clone(),
+        here: node.grpc_api.console_routes(),
+        own: node.membership_handle.replica_id(),
+        membership: node.membership_handle.watch(),
+        channels: node.peer_channels.clone(),
         logs: process.logs.clone(),
-        password: console_password.clone(),
-        viewers_need_login: config.api.metrics_need_login,
-        access: access.clone(),
+        console_password: console_password.clone(),
+        requires_login_to_view: config.api.metrics_need_login,
+        access_control: access_control.clone(),
         env: env.clone(),
     }));
     let engine = node.engine.clone();
-    let members = node.members.clone();
+    let members = node.membership_handle.clone();
     let disk_failed = process.disk_failed.clone();
     let watch_disk = async move {
         // Raft may notice a disk failure first. Report it to the engine, which would otherwise keep
         // acknowledging buffered writes until its own next disk access.
         tokio::select! {
             () = engine.wait_for_failure() => {}
-            failure = members.disk_failed() => engine.mark_failed(&failure),
+            failure = members.disk_failed() => engine.mark_disk_failed(&failure),
         }
         disk_failed.cancel();
     };
     env.spawn.spawn("run.disk", Box::pin(watch_disk));
-    let mut passwords = vec![token_clients, console_password];
-    passwords.extend(redis.as_ref().map(|redis| redis.passwords.clone()));
-    let reloader = Reloader {
+    let mut password_sets = vec![token_clients, console_password];
+    password_sets.extend(redis.as_ref().map(|redis| redis.passwords.clone()));
+    let reloader = CredentialReloader {
         config: config.clone(),
         env: env.clone(),
         tls: tls.clone(),
-        access: access.clone(),
-        passwords,
-        reload_requests: process.reload_requests.clone(),
+        access_control: access_control.clone(),
+        password_sets,
+        reload_notify: process.reload_notify.clone(),
     };
     let reload = node.stream_shutdown.stopping.clone().run_until_cancelled_owned(reloader.run(file_hashes));
     env.spawn.spawn("run.reload", Box::pin(reload.map(drop)));
-    let buffers = ClientBuffers::new(config.transport.client_buffer_bytes_max);
+    let client_buffers = ClientBufferBudget::new(config.transport.client_buffer_bytes_max);
     if let Some(redis) = redis {
-        redis.serve(&node, &config, &env, buffers.clone());
+        redis.spawn_server(&node, &config, &env, client_buffers.clone());
     }
     let close = node.stream_shutdown.closing.clone().cancelled_owned();
     let limits = &config.transport;
-    let admission = Arc::new(GrpcAdmission { members: node.members.watch(), access, buffers });
-    let server = serve_with_admission(Box::new(listener), tls, node.routes(), limits, &env, admission, close);
-    let result = node.supervise(server, shutdown, Duration::from_millis(config.api.drain_timeout_ms)).await;
-    node.close().await;
+    let admission = Arc::new(GrpcAdmissionControl {
+        membership: node.membership_handle.watch(),
+        access_control,
+        client_buffers,
+    });
+    let server =
+        serve_with_admission(Box::new(listener), tls, node.grpc_routes(), limits, &env, admission, close);
+    let result =
+        node.serve_until_shutdown(server, shutdown, Duration::from_millis(config.api.drain_timeout_ms)).await;
+    node.shut_down_engine_and_membership().await;
     tracing::info!(node = config.node.name, "node has stopped");
     result
 }
@@ -278,9 +291,9 @@ fn init_access_control(
     config: &Config,
     key: &ClusterKey,
     env: &Environment,
-) -> Result<Arc<Access>, RunError> {
+) -> Result<Arc<AccessControl>, RunError> {
     let has_audit = !config.audit.file.as_os_str().is_empty();
-    let audit = has_audit.then(|| Audit::open(&config.audit, key.audit_key(), &config.node.name, env));
+    let audit = has_audit.then(|| AuditLog::open(&config.audit, key.audit_key(), &config.node.name, env));
     let audit = audit.transpose().map_err(RunError::Audit)?;
     let path = &config.access.grants_file;
     if path.as_os_str().is_empty() {
@@ -288,17 +301,17 @@ fn init_access_control(
             "access control is disabled, so any client certificate can read and modify every namespace; set \
              access.grants_file to enable it"
         );
-        return Ok(Access::new(None, audit, env.clock.clone()));
+        return Ok(AccessControl::new(None, audit, env.clock.clone()));
     }
     let grants =
         Grants::read(path).map_err(|error| RunError::Grants { file: path.display().to_string(), error })?;
-    Ok(Access::new(Some(grants), audit, env.clock.clone()))
+    Ok(AccessControl::new(Some(grants), audit, env.clock.clone()))
 }
 
 /// The listener for the Redis protocol port, and the passwords of the Redis users.
 struct RedisPort {
     listener: RedisListener,
-    passwords: Arc<Passwords>,
+    passwords: Arc<PasswordStore>,
 }
 
 impl RedisPort {
@@ -306,7 +319,7 @@ impl RedisPort {
     ///
     /// Call this before starting the rest of the node, which can take long, so that a wrong setting is
     /// reported immediately.
-    async fn open(config: &Config, tls: &NodeTls, env: &Environment) -> Result<Option<Self>, RunError> {
+    async fn bind(config: &Config, tls: &NodeTls, env: &Environment) -> Result<Option<Self>, RunError> {
         let listen = &config.redis.listen;
         if listen.is_empty() {
             return Ok(None);
@@ -316,20 +329,26 @@ impl RedisPort {
                 RunError::Redis(format!("cannot listen on {listen} (redis.listen): {error}"))
             })?;
         let listener = RedisListener::new(listener, &config.redis, tls, env);
-        let passwords = Arc::new(Passwords::read(config.redis_password_files()));
+        let passwords = Arc::new(PasswordStore::from_files(config.redis_password_files()));
         match passwords.load_error() {
             Some(problem) => Err(RunError::Redis(problem)),
             None => Ok(Some(Self { listener, passwords })),
         }
     }
 
-    fn serve(self, node: &Node, config: &Config, env: &Environment, buffers: Arc<ClientBuffers>) {
+    fn spawn_server(
+        self,
+        node: &RunningNode,
+        config: &Config,
+        env: &Environment,
+        client_buffers: Arc<ClientBufferBudget>,
+    ) {
         let parts = RedisParts {
-            key_service: node.api.service().keys().clone(),
+            key_service: node.grpc_api.request_service().key_service().clone(),
             env: env.clone(),
             config: &config.redis,
             passwords: self.passwords,
-            buffers,
+            client_buffers,
         };
         let server = RedisServer::new(parts).serve(self.listener, node.stream_shutdown.stopping.clone());
         env.spawn.spawn("redis.accept", Box::pin(server));
@@ -337,73 +356,79 @@ impl RedisPort {
 }
 
 /// The components of a running node.
-struct Node {
-    channels: Arc<dyn PeerChannels>,
+struct RunningNode {
+    peer_channels: Arc<dyn PeerChannels>,
     engine: Arc<Engine>,
-    members: MembershipHandle,
+    membership_handle: MembershipHandle,
     replication: Arc<Replication>,
-    api: Api,
+    grpc_api: Api,
     readiness: Arc<Readiness>,
     stream_shutdown: StreamShutdown,
 }
 
-impl Node {
+impl RunningNode {
     async fn start(
         config: &Config,
         env: &Environment,
         store: &Arc<dyn Store>,
         key: &ClusterKey,
-        (tls, access): (&NodeTls, &Arc<Access>),
+        (tls, access): (&NodeTls, &Arc<AccessControl>),
         startup_service: &StartupService,
-        process: &Process,
+        process: &ProcessContext,
     ) -> Result<Self, RunError> {
         let routes = config.node.routes.clone();
-        let channels: Arc<dyn PeerChannels> =
+        let peer_channels: Arc<dyn PeerChannels> =
             Arc::new(TlsChannels::new(env.clone(), tls.clone(), config.transport.clone(), routes));
-        let members = MembershipHandle::start(
-            local_node(config, key),
+        let membership_handle = MembershipHandle::start(
+            build_local_node(config, key),
             config.membership.clone(),
             store.clone(),
             env.clone(),
-            channels.clone(),
+            peer_channels.clone(),
             startup_service,
         )
         .await?;
-        let membership = members.watch();
+        let membership = membership_handle.watch();
         let engine_config = EngineConfig {
             partition_count: membership.borrow().layout.partition_count,
             limits: config.session.clone(),
             ..config.engine.clone()
         };
         let engine = Engine::open(store.clone(), engine_config, env.clone())?;
-        engine.set_replica(members.replica_id());
-        engine.start();
+        engine.set_replica(membership_handle.replica_id());
+        engine.start_workers();
         let replication = Replication::start(
             engine.clone(),
             membership.clone(),
-            channels.clone(),
-            Arc::new(members.clone()),
+            peer_channels.clone(),
+            Arc::new(membership_handle.clone()),
             config.replication.clone(),
             env.clone(),
         );
         let readiness = Arc::new(Readiness::default());
         let stream_shutdown = StreamShutdown::default();
         spawn_readiness_task(
-            members.replica_id(),
+            membership_handle.replica_id(),
             membership.clone(),
             (engine.clock_verdicts(), replication.watch_region_connectivity()),
             &readiness,
             &stream_shutdown.stopping,
             env,
         );
-        spawn_serving_task(&readiness, engine.clone(), replication.clone(), &stream_shutdown.stopping, env);
+        spawn_serving_state_reporter(
+            &readiness,
+            engine.clone(),
+            replication.clone(),
+            &stream_shutdown.stopping,
+            env,
+        );
         let id_keys = config.keys.id_keys()?;
-        let api = Api::new(ApiParts {
+        let grpc_api = Api::new(ApiParts {
             engine: engine.clone(),
             replication: replication.clone(),
             membership,
-            members: members.clone(),
-            replica: members.replica_id(),
+            members: membership_handle.clone(),
+            replica: membership_handle.replica_id(),
             store: store.clone(),
             env: env.clone(),
             counters: Arc::new(Counters::default()),
@@ -423,18 +448,26 @@ impl Node {
             access: access.clone(),
             id_keys,
         });
-        Ok(Self { channels, engine, members, replication, api, readiness, stream_shutdown })
+        Ok(Self {
+            peer_channels,
+            engine,
+            membership_handle,
+            replication,
+            grpc_api,
+            readiness,
+            stream_shutdown,
+        })
     }
 
-    fn routes(&self) -> Routes {
-        self.api
+    fn grpc_routes(&self) -> Routes {
+        self.grpc_api
             .routes()
-            .add_service(self.members.service())
-            .add_service(self.replication.service(self.api.forward_handler()))
+            .add_service(self.membership_handle.service())
+            .add_service(self.replication.grpc_service(self.grpc_api.forwarded_request_handler()))
     }
 
     /// Drives `server` until `shutdown` completes or a fatal error occurs, and then shuts down gracefully.
-    async fn supervise(
+    async fn serve_until_shutdown(
         &self,
         server: impl Future<Output = Result<(), TransportError>>,
         shutdown: impl Future<Output = ()>,
@@ -444,18 +477,18 @@ impl Node {
         tokio::pin!(server);
         let outcome = tokio::select! {
             server_result = &mut server => return Ok(server_result?),
-            outcome = self.members.stopped() => Err(RunError::Membership(outcome)),
-            error = old_snapshot::watch_for_rollback(&self.engine, &self.members) => Err(error),
+            outcome = self.membership_handle.stopped() => Err(RunError::Membership(outcome)),
+            error = old_snapshot::watch_for_disk_rollback(&self.engine, &self.membership_handle) => Err(error),
             () = shutdown => Ok(()),
         };
         self.readiness.set(false);
-        self.replication.set_serving(false);
+        self.replication.set_serving_requests(false);
         self.stream_shutdown.stopping.cancel();
         tokio::select! {
             // Keep the server running during the drain, so that new requests are rejected with an error and
             // can be retried on another node.
             _ = &mut server => {}
-            drained = tokio::time::timeout(drain_timeout, self.drain()) => if drained.is_err() {
+            drained = tokio::time::timeout(drain_timeout, self.drain_requests_and_replication()) => if drained.is_err() {
                 tracing::warn!("requests were still in flight when the node stopped");
             }
         }
@@ -465,35 +498,35 @@ impl Node {
         self.stream_shutdown.closing.cancel();
         // Any connection that is still open is idle, or belongs to a client that does not disconnect.
         if !server.is_terminated() {
-            let _ = tokio::time::timeout(CLOSE_TIMEOUT, server).await;
+            let _ = tokio::time::timeout(IDLE_CONNECTION_CLOSE_TIMEOUT, server).await;
         }
         outcome
     }
 
     /// Waits for in-flight requests to finish and for peers to receive this node's writes, so that the
     /// shutdown loses neither.
-    async fn drain(&self) {
-        self.api.wait_until_idle().await;
+    async fn drain_requests_and_replication(&self) {
+        self.grpc_api.wait_until_idle().await;
         self.replication.flush_to_peers().await;
         // Once replication has stopped, peers no longer forward requests to this node, so their forwarding
         // streams end too.
         self.replication.shutdown().await;
-        self.api.wait_for_streams_to_close().await;
+        self.grpc_api.wait_for_streams_to_close().await;
     }
 
-    async fn close(&self) {
+    async fn shut_down_engine_and_membership(&self) {
         self.engine.shutdown().await;
-        self.members.shutdown().await;
+        self.membership_handle.shutdown().await;
     }
 }
 
-fn local_node(config: &Config, key: &ClusterKey) -> LocalNode {
+fn build_local_node(config: &Config, key: &ClusterKey) -> LocalNode {
     let node = &config.node;
     LocalNode {
         cluster_id: node.cluster_id.clone(),
         name: node.name.clone(),
         region: node.region.clone(),
-        advertise: node.advertised().to_owned(),
+        advertise: node.advertised_address().to_owned(),
         weight: node.weight,
         zone: node.zone.clone(),
         bootstrap: node.is_bootstrap_node(),
@@ -507,7 +540,7 @@ fn local_node(config: &Config, key: &ClusterKey) -> LocalNode {
 #[deprecated(note = "renamed to `run_in_process`")]
 #[doc(hidden)]
 pub async fn run_in(
-    process: &Process,
+    process: &ProcessContext,
     config: Config,
     env: Environment,
     store: Arc<dyn Store>,
@@ -515,3 +548,7 @@ pub async fn run_in(
 ) -> Result<(), RunError> {
     run_in_process(process, config, env, store, shutdown).await
 }
+
+#[deprecated(note = "renamed to `ProcessContext`")]
+#[doc(hidden)]
+pub type Process = ProcessContext;

@@ -42,13 +42,14 @@ fn watchdog_timeout() -> Option<Duration> {
 /// support abstract sockets.
 fn notify_systemd(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
-    let send = || UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &socket_address(&socket)?);
+    let send =
+        || UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &parse_notify_socket_address(&socket)?);
     if let Err(error) = send() {
         tracing::warn!(%error, "cannot notify systemd");
     }
 }
 
-fn socket_address(socket: &OsStr) -> io::Result<SocketAddr> {
+fn parse_notify_socket_address(socket: &OsStr) -> io::Result<SocketAddr> {
     #[cfg(target_os = "linux")]
     if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
         use std::os::linux::net::SocketAddrExt;

@@ -16,12 +16,12 @@ use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde_json::json;
-use sojourn_grpc::{Credentials, TokenEndpointError, TokenEndpoints};
+use sojourn_grpc::{ClientCredentials, TokenEndpointError, TokenEndpoints};
 
 /// The form body of an introspection or revocation request. Other fields, such as `token_type_hint`, are
 /// ignored.
 #[derive(Deserialize)]
-struct TokenForm {
+struct TokenRequestForm {
     /// The access token or session ID to introspect or revoke.
     token: String,
     /// The namespace in which to look up `token` if it is a session ID. Unlike an access token, a session ID
@@ -33,10 +33,10 @@ struct TokenForm {
     client_secret: Option<String>,
 }
 
-impl TokenForm {
-    fn credentials(&self, headers: &HeaderMap) -> Vec<Credentials> {
+impl TokenRequestForm {
+    fn candidate_credentials(&self, headers: &HeaderMap) -> Vec<ClientCredentials> {
         match (parse_basic_auth(headers), self.client_id.clone().zip(self.client_secret.clone())) {
-            (None, Some((client, password))) => vec![Credentials { client, password }],
+            (None, Some((client_name, password))) => vec![ClientCredentials { client_name, password }],
             (basic, _) => basic.unwrap_or_default(),
         }
     }
@@ -45,48 +45,51 @@ impl TokenForm {
 /// A shared cell for the token introspection and revocation endpoints. It is empty until the node has
 /// started.
 pub(crate) type SharedTokenEndpoints = Arc<OnceLock<TokenEndpoints>>;
-type TokenFormResult = Result<Form<TokenForm>, FormRejection>;
+type ParsedTokenForm = Result<Form<TokenRequestForm>, FormRejection>;
 
-pub(crate) fn routes(endpoints: SharedTokenEndpoints) -> Router {
-    Router::new().route("/introspect", post(introspect)).route("/revoke", post(revoke)).with_state(endpoints)
+pub(crate) fn token_routes(endpoints: SharedTokenEndpoints) -> Router {
+    Router::new()
+        .route("/introspect", post(handle_introspect))
+        .route("/revoke", post(handle_revoke))
+        .with_state(endpoints)
 }
 
-async fn introspect(
+async fn handle_introspect(
     State(endpoints): State<SharedTokenEndpoints>,
     ConnectInfo(from): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
-    form_result: TokenFormResult,
+    form_result: ParsedTokenForm,
 ) -> Response {
     let Some(endpoints) = endpoints.get() else { return node_starting_response() };
     let Ok(Form(form)) = form_result else { return oauth_error_response("invalid_request") };
     let introspected = async {
-        let caller = endpoints.authenticate(from, &form.credentials(&headers)).await?;
+        let caller = endpoints.authenticate(from, &form.candidate_credentials(&headers)).await?;
         endpoints.introspect(&caller, &form.token).await
     };
     match introspected.await {
         Ok(claims) => ([(CACHE_CONTROL, "no-store")], Json(claims)).into_response(),
-        Err(error) => error_response(&error),
+        Err(error) => endpoint_error_response(&error),
     }
 }
 
-async fn revoke(
+async fn handle_revoke(
     State(endpoints): State<SharedTokenEndpoints>,
     ConnectInfo(from): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
-    form_result: TokenFormResult,
+    form_result: ParsedTokenForm,
 ) -> Response {
     let Some(endpoints) = endpoints.get() else { return node_starting_response() };
     let Ok(Form(form)) = form_result else { return oauth_error_response("invalid_request") };
     let revoked = async {
-        let caller = endpoints.authenticate(from, &form.credentials(&headers)).await?;
+        let caller = endpoints.authenticate(from, &form.candidate_credentials(&headers)).await?;
         endpoints.revoke(&caller, &form.token, form.namespace.as_deref()).await
     };
-    revoked.await.map_or_else(|error| error_response(&error), |()| StatusCode::OK.into_response())
+    revoked.await.map_or_else(|error| endpoint_error_response(&error), |()| StatusCode::OK.into_response())
 }
 
 /// Authenticates and authorizes a request for `/metrics`. Returns the error response, or `None` if the client
 /// may read the metrics.
-pub(crate) async fn reject_unauthorized_scrape(
+pub(crate) async fn reject_unauthorized_metrics_request(
     endpoints: &SharedTokenEndpoints,
     from: SocketAddr,
     headers: &HeaderMap,
@@ -97,7 +100,7 @@ pub(crate) async fn reject_unauthorized_scrape(
         TokenEndpointError::NotGranted => {
             (StatusCode::FORBIDDEN, "reading metrics requires the operate role\n").into_response()
         }
-        error => error_response(&error),
+        error => endpoint_error_response(&error),
     })
 }
 
@@ -110,7 +113,7 @@ fn oauth_error_response(error: &str) -> Response {
     (StatusCode::BAD_REQUEST, Json(json!({ "error": error }))).into_response()
 }
 
-fn error_response(endpoint_error: &TokenEndpointError) -> Response {
+fn endpoint_error_response(endpoint_error: &TokenEndpointError) -> Response {
     match endpoint_error {
         TokenEndpointError::Stranger => {
             let challenge = [(WWW_AUTHENTICATE, "Basic realm=\"sojourn\"")];
@@ -123,7 +126,7 @@ fn error_response(endpoint_error: &TokenEndpointError) -> Response {
         }
         TokenEndpointError::NotGranted => oauth_error_response("unauthorized_client"),
         TokenEndpointError::Invalid => oauth_error_response("invalid_request"),
-        TokenEndpointError::NamespaceNeeded => {
+        TokenEndpointError::NamespaceRequired => {
             let description = "the session was not found, but this node cannot list all of the client's \
                 namespaces; send the namespace parameter, or list the namespaces by name in the client's \
                 grant";
@@ -143,7 +146,7 @@ fn error_response(endpoint_error: &TokenEndpointError) -> Response {
 ///
 /// Both are needed because OAuth libraries form-encode the name and password (RFC 6749, section 2.3.1), but
 /// curl and Prometheus do not.
-fn parse_basic_auth(headers: &HeaderMap) -> Option<Vec<Credentials>> {
+fn parse_basic_auth(headers: &HeaderMap) -> Option<Vec<ClientCredentials>> {
     let header = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, encoded) = header.split_once(' ')?;
     let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
@@ -151,8 +154,8 @@ fn parse_basic_auth(headers: &HeaderMap) -> Option<Vec<Credentials>> {
     let form_decode =
         |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
     Some(vec![
-        Credentials { client: form_decode(name), password: form_decode(password) },
-        Credentials { client: name.to_owned(), password: password.to_owned() },
+        ClientCredentials { client_name: form_decode(name), password: form_decode(password) },
+        ClientCredentials { client_name: name.to_owned(), password: password.to_owned() },
     ])
 }
 
@@ -165,7 +168,7 @@ mod tests {
         let read = |header: &str| {
             let headers = HeaderMap::from_iter([(AUTHORIZATION, header.parse().unwrap())]);
             parse_basic_auth(&headers)
-                .map(|candidates| format!("{} {}", candidates[0].client, candidates[0].password))
+                .map(|candidates| format!("{} {}", candidates[0].client_name, candidates[0].password))
         };
         assert_eq!(read("Basic Z2F0ZXdheTphOmI=").as_deref(), Some("gateway a:b"));
         assert_eq!(read("basic  Z2F0ZXdheTo=").as_deref(), Some("gateway "));

@@ -9,9 +9,9 @@ use crate::run::RunError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunFailure {
     /// The ID of the violated invariant, such as `I6`, or `panic` if the run did not finish.
-    pub invariant: String,
+    pub invariant_id: String,
     /// A one-line description of the observed and the expected behavior.
-    pub detail: String,
+    pub description: String,
 }
 
 impl RunFailure {
@@ -30,7 +30,7 @@ impl RunFailure {
     pub fn from_outcome(plan: &Plan, outcome: &RunOutcome) -> Option<Self> {
         let violation = outcome.violation.as_ref()?;
         let detail = substitute_node_names(&violation.to_string(), &ClusterNames::new(&plan.shape));
-        Some(Self { invariant: violation.invariant.to_owned(), detail: join_lines(&detail) })
+        Some(Self { invariant_id: violation.invariant.to_owned(), description: to_single_line(&detail) })
     }
 }
 
@@ -38,11 +38,11 @@ impl RunFailure {
 /// the plan's node IDs, so they cannot be replaced with node names.
 impl From<&RunError> for RunFailure {
     fn from(error: &RunError) -> Self {
-        Self { invariant: "panic".to_owned(), detail: join_lines(&error.to_string()) }
+        Self { invariant_id: "panic".to_owned(), description: to_single_line(&error.to_string()) }
     }
 }
 
-fn join_lines(text: &str) -> String {
+fn to_single_line(text: &str) -> String {
     text.replace('\n', " ")
 }
 
@@ -61,22 +61,22 @@ mod tests {
             has_deferred_writes: false,
             trace_hash: 0,
             event_count: 0,
-            simulated_us: 0,
-            counts: RequestCounts::default(),
-            redis: Default::default(),
-            faults_started: 0,
-            faults: Default::default(),
+            simulated_duration_us: 0,
+            request_counts: RequestCounts::default(),
+            redis_counts: Default::default(),
+            started_fault_count: 0,
+            fault_coverage: Default::default(),
             timeline: Vec::new(),
         };
         let failing = RunFailure::from_result(&plan, &Ok(outcome)).unwrap();
         let first = format!("{}-1", plan.shape.regions[0].name);
-        assert_eq!(failing.invariant, "I17");
+        assert_eq!(failing.invariant_id, "I17");
         assert_eq!(
-            failing.detail,
+            failing.description,
             format!("I17 violated after 1.500 simulated seconds: {first} differs from node 900")
         );
         let failing = RunFailure::from_result(&plan, &Err(RunError("node 0\nis gone".into()))).unwrap();
-        assert_eq!(failing.invariant, "panic");
-        assert!(failing.detail.ends_with("node 0 is gone"), "{}", failing.detail);
+        assert_eq!(failing.invariant_id, "panic");
+        assert!(failing.description.ends_with("node 0 is gone"), "{}", failing.description);
     }
 }

@@ -2,34 +2,34 @@
 
 use sojourn_node::injected_bugs::InjectedBug;
 
-use crate::name_lookup::{UnknownName, find_by_name};
+use crate::name_lookup::{UnknownNameError, find_by_name};
 use crate::plan::{Level, Plan, generate_plan};
 use crate::scenarios::{self, Scenario};
 use crate::{RunFailure, run, run_with_injected_bug};
 
 /// The seed and invariant with which the simulator detected a deliberately injected bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Detection {
+pub struct BugDetection {
     /// The number of seeds that were tried, including the one that exposed the bug.
     pub seeds_tried: u64,
     /// The seed that exposed the bug.
-    pub seed: u64,
+    pub exposing_seed: u64,
     /// The ID of the violated invariant, or `panic` if the run did not finish.
-    pub invariant: String,
+    pub invariant_id: String,
 }
 
 /// Returns the simulation level that can expose `bug`: `Core` if the bug is in the core logic, and otherwise
 /// `Full`, which simulates whole nodes.
 #[must_use]
-pub fn search_level(bug: InjectedBug) -> Level {
+pub fn level_for_bug(bug: InjectedBug) -> Level {
     if bug.is_in_core() { Level::Core } else { Level::Full }
 }
 
 /// Returns the injected bug that is called `name`.
 ///
 /// # Errors
-/// Returns [`UnknownName`], which lists similar names or all names.
-pub fn find_bug(name: &str) -> Result<InjectedBug, UnknownName> {
+/// Returns [`UnknownNameError`], which lists similar names or all names.
+pub fn find_bug(name: &str) -> Result<InjectedBug, UnknownNameError> {
     find_by_name("injected bug", name, InjectedBug::ALL.iter().map(|bug| (bug.name(), *bug)))
 }
 
@@ -37,14 +37,18 @@ pub fn find_bug(name: &str) -> Result<InjectedBug, UnknownName> {
 /// first `seeds_max` seeds do not expose the bug.
 ///
 /// If `scenario` is set, every run follows that scenario.
-pub fn search_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seeds_max: u64) -> Option<Detection> {
-    (0..seeds_max).find_map(|seed| {
-        let plan = plan_for_bug(bug, scenario, seed);
+pub fn search_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seeds_max: u64) -> Option<BugDetection> {
+    (0..seeds_max).find_map(|exposing_seed| {
+        let plan = plan_for_bug(bug, scenario, exposing_seed);
         let failure = RunFailure::from_result(&plan, &run_with_injected_bug(&plan, bug))?;
         // A plan that also fails without the bug has found a real problem, and says nothing about the
         // injected one.
         let passes_without_bug = RunFailure::from_result(&plan, &run(&plan, false)).is_none();
-        passes_without_bug.then_some(Detection { seeds_tried: seed + 1, seed, invariant: failure.invariant })
+        passes_without_bug.then_some(BugDetection {
+            seeds_tried: exposing_seed + 1,
+            exposing_seed,
+            invariant_id: failure.invariant_id,
+        })
     })
 }
 
@@ -52,7 +56,7 @@ pub fn search_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seeds_max: 
 /// Otherwise, uses a default scenario for bugs that random plans rarely expose, and a random plan for all
 /// other bugs.
 fn plan_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seed: u64) -> Plan {
-    let level = search_level(bug);
+    let level = level_for_bug(bug);
     let default_scenario = match bug {
         InjectedBug::QuorumReadIsNotMerged => Some("reads-of-all-replicas"),
         InjectedBug::NamespaceEndIsNotJudged => Some("end-of-a-namespace"),
@@ -91,9 +95,9 @@ fn plan_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seed: u64) -> Pla
         | InjectedBug::WriteWaitsForAllRegions => Some("redis-failover"),
         _ => None,
     };
-    let selected = scenario.or_else(|| scenarios::find(default_scenario?).ok());
+    let selected = scenario.or_else(|| scenarios::find_scenario(default_scenario?).ok());
     selected
-        .and_then(|selected| selected.plan(seed, level).ok())
+        .and_then(|selected| selected.plan_for_seed(seed, level).ok())
         .unwrap_or_else(|| generate_plan(seed, level))
 }
 

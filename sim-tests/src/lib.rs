@@ -37,8 +37,8 @@ pub mod scenarios;
 pub mod shrink;
 
 pub use failure::RunFailure;
-pub use name_lookup::UnknownName;
+pub use name_lookup::UnknownNameError;
 pub use plan::UNSUPPORTED_AT_FULL_LEVEL;
 #[cfg(feature = "planted-bugs")]
 pub use run::run_with_injected_bug;
-pub use run::{RunError, SIMULATION_THREAD, current_run_description, panic_message, run};
+pub use run::{RunError, SIMULATION_THREAD_NAME, current_run_description, panic_message, run};

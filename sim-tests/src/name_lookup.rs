@@ -1,12 +1,12 @@
 //! Looks up items by name, and suggests similar names after a typo.
 
 /// How similar a valid name must be to a mistyped name to be suggested, as a Jaro-Winkler score from 0 to 1.
-const SIMILARITY_MIN: f64 = 0.75;
+const SUGGESTION_SIMILARITY_MIN: f64 = 0.75;
 
 /// The error for a failed lookup by name, such as of a mistyped scenario name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown {kind} {name:?}; {}", format_hint(suggestions, valid_names))]
-pub struct UnknownName {
+pub struct UnknownNameError {
     /// The kind of item that was looked up, such as `scenario`.
     pub kind: &'static str,
     /// The name that was not found.
@@ -27,12 +27,12 @@ fn format_hint(suggestions: &[String], valid_names: &[String]) -> String {
 /// Returns the candidate that is called `name`. `kind` describes the candidates in the error message.
 ///
 /// # Errors
-/// Returns [`UnknownName`] if no candidate has this name.
+/// Returns [`UnknownNameError`] if no candidate has this name.
 pub(crate) fn find_by_name<'a, T>(
     kind: &'static str,
     name: &str,
     candidates: impl Iterator<Item = (&'a str, T)>,
-) -> Result<T, UnknownName> {
+) -> Result<T, UnknownNameError> {
     let mut valid_names = Vec::new();
     for (candidate_name, item) in candidates {
         if candidate_name == name {
@@ -40,7 +40,7 @@ pub(crate) fn find_by_name<'a, T>(
         }
         valid_names.push(candidate_name.to_owned());
     }
-    Err(UnknownName {
+    Err(UnknownNameError {
         kind,
         name: name.to_owned(),
         suggestions: similar_names(name, &valid_names),
@@ -53,7 +53,7 @@ fn similar_names(name: &str, valid_names: &[String]) -> Vec<String> {
     let mut scored: Vec<(f64, &String)> =
         valid_names.iter().map(|known| (strsim::jaro_winkler(&lowercase_name, known), known)).collect();
     scored.retain(|(score, known)| {
-        *score >= SIMILARITY_MIN || (lowercase_name.len() > 2 && known.contains(&lowercase_name))
+        *score >= SUGGESTION_SIMILARITY_MIN || (lowercase_name.len() > 2 && known.contains(&lowercase_name))
     });
     scored.sort_by(|left, right| right.0.total_cmp(&left.0));
     scored.into_iter().take(3).map(|(_, known)| known.clone()).collect()
@@ -63,7 +63,7 @@ fn similar_names(name: &str, valid_names: &[String]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn find_example(name: &str) -> Result<u8, UnknownName> {
+    fn find_example(name: &str) -> Result<u8, UnknownNameError> {
         find_by_name("thing", name, [("region-cut", 1), ("disk-full", 2)].into_iter())
     }
 

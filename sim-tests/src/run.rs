@@ -15,7 +15,7 @@ use crate::{core_level, full_level};
 pub struct RunError(pub String);
 
 /// The name of every thread that runs a simulation. The panic hook uses it to recognize those threads.
-pub const SIMULATION_THREAD: &str = "simulation";
+pub const SIMULATION_THREAD_NAME: &str = "simulation";
 
 thread_local! {
     static PLAYED: RefCell<Option<String>> = const { RefCell::new(None) };
@@ -72,7 +72,7 @@ fn run_on_new_thread(
             Level::Full => full_level::run(&plan, recorder),
         }
     };
-    let thread = std::thread::Builder::new().name(SIMULATION_THREAD.into()).spawn(run);
+    let thread = std::thread::Builder::new().name(SIMULATION_THREAD_NAME.into()).spawn(run);
     let thread = thread.map_err(|error| RunError(error.to_string()))?;
     thread.join().unwrap_or_else(|panic| {
         Err(RunError(format!("the simulated code panicked: {}", panic_message(&*panic))))

@@ -126,7 +126,7 @@ fn rejects_invalid_drill_with_line_number() {
 fn scenarios_are_listed() {
     let output = run_simulator(&["scenarios"]);
     let listing = String::from_utf8(output.stdout).unwrap();
-    for scenario in sojourn_sim::scenarios::all() {
+    for scenario in sojourn_sim::scenarios::all_scenarios() {
         assert!(listing.contains(scenario.name) && listing.contains(scenario.description), "{listing}");
     }
 }

@@ -7,7 +7,7 @@ use sojourn_toolkit::error::CliError;
 
 /// A subset of the CPU cores that this process is allowed to use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Cores {
+pub(super) enum CoreSelection {
     First,
     /// All cores except the first, or the only core on a single-core machine.
     AllButFirst,
@@ -18,15 +18,15 @@ pub(super) enum Cores {
 /// This sets the CPU affinity of the current thread, which child processes inherit. That is sufficient
 /// because the benchmark is the future that `main` blocks on, so `work` never moves to another thread.
 #[cfg(target_os = "linux")]
-pub(super) async fn run_pinned<T>(
-    cores: Cores,
+pub(super) async fn run_pinned_to_cores<T>(
+    cores: CoreSelection,
     work: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
-    let failed = |error| CliError::io("cannot set the CPU affinity", std::io::Error::from(error));
+    let failed = |error| CliError::from_io_error("cannot set the CPU affinity", std::io::Error::from(error));
     let allowed = sched_getaffinity(None).map_err(failed)?;
     let mut chosen = allowed;
     for (index, core) in (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).enumerate() {
-        if (index == 0) != (cores == Cores::First) && allowed.count() > 1 {
+        if (index == 0) != (cores == CoreSelection::First) && allowed.count() > 1 {
             chosen.unset(core);
         }
     }
@@ -37,8 +37,8 @@ pub(super) async fn run_pinned<T>(
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) async fn run_pinned<T>(
-    _: Cores,
+pub(super) async fn run_pinned_to_cores<T>(
+    _: CoreSelection,
     work: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
     work.await
@@ -58,8 +58,8 @@ mod tests {
             Ok(cores)
         };
         let all = cores().await.unwrap();
-        let first = run_pinned(Cores::First, cores()).await.unwrap();
-        let others = run_pinned(Cores::AllButFirst, cores()).await.unwrap();
+        let first = run_pinned_to_cores(CoreSelection::First, cores()).await.unwrap();
+        let others = run_pinned_to_cores(CoreSelection::AllButFirst, cores()).await.unwrap();
         assert_eq!((first.count(), others.count()), (1, all.count().max(2) - 1));
         assert_eq!(first == others, all.count() == 1);
         assert_eq!(cores().await.unwrap(), all);

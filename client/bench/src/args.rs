@@ -35,7 +35,7 @@ so it includes queuing time.")]
 pub struct BenchArgs {
     /// Comma-separated benchmarks to run [default: all except life, recovery and scale].
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
-    pub(crate) only: Vec<Part>,
+    pub(crate) only: Vec<BenchmarkKind>,
     /// Comma-separated region names [default: eu, or eu,us for bytes, touches and convergence].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) regions: Option<Vec<String>>,
@@ -67,7 +67,7 @@ pub struct BenchArgs {
     #[arg(long, default_value_t = 5)]
     pub(crate) touches: u32,
     /// Zipf exponent for choosing sessions, from 0 (uniform) to 4.
-    #[arg(long, default_value_t = 0.99, value_name = "EXPONENT", value_parser = parse_skew)]
+    #[arg(long, default_value_t = 0.99, value_name = "EXPONENT", value_parser = parse_zipf_exponent)]
     pub(crate) skew: f64,
     /// Number of sessions that the workloads use.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
@@ -106,7 +106,7 @@ pub struct BenchArgs {
 
 /// What can be measured by itself.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-pub enum Part {
+pub enum BenchmarkKind {
     /// Memory and disk usage per session.
     Memory,
     /// Process memory with `--sessions` cached sessions (at least 100,000), compared with Redis.
@@ -151,44 +151,45 @@ pub enum Part {
 
 /// The relative weights of reads, writes and touches in a workload. The weights need not add up to 100.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Mix {
+pub struct RequestMix {
     /// The relative weight of requests that read a session.
-    pub reads: u32,
+    pub read_weight: u32,
     /// The relative weight of requests that write one attribute.
-    pub writes: u32,
+    pub write_weight: u32,
     /// The relative weight of requests that only extend a session's idle timeout (touches).
-    pub touches: u32,
+    pub touch_weight: u32,
 }
 
-impl Mix {
+impl RequestMix {
     /// A request mix that consists only of reads.
-    pub(crate) const READS: Self = Self { reads: 1, writes: 0, touches: 0 };
+    pub(crate) const READS_ONLY: Self = Self { read_weight: 1, write_weight: 0, touch_weight: 0 };
     /// A request mix that consists only of writes.
-    pub(crate) const WRITES: Self = Self { reads: 0, writes: 1, touches: 0 };
+    pub(crate) const WRITES_ONLY: Self = Self { read_weight: 0, write_weight: 1, touch_weight: 0 };
 
     /// Returns the sum of the read, write and touch weights.
-    pub(crate) fn total(self) -> u64 {
-        u64::from(self.reads) + u64::from(self.writes) + u64::from(self.touches)
+    pub(crate) fn total_weight(self) -> u64 {
+        u64::from(self.read_weight) + u64::from(self.write_weight) + u64::from(self.touch_weight)
     }
 }
 
 impl BenchArgs {
     /// Returns the request mix from `--reads`, `--writes` and `--touches`. Fails if all three are 0.
-    pub fn mix(&self) -> Result<Mix, String> {
-        let mix = Mix { reads: self.reads, writes: self.writes, touches: self.touches };
-        if mix.total() == 0 {
+    pub fn request_mix(&self) -> Result<RequestMix, String> {
+        let mix =
+            RequestMix { read_weight: self.reads, write_weight: self.writes, touch_weight: self.touches };
+        if mix.total_weight() == 0 {
             return Err("--reads, --writes and --touches are all 0, so there is nothing to do".into());
         }
         Ok(mix)
     }
 
     /// Returns true if `--only` names any of `benchmarks`, or if `--only` was not given.
-    pub fn wants(&self, parts: &[Part]) -> bool {
-        self.only.is_empty() || parts.iter().any(|part| self.only.contains(part))
+    pub fn selects_any(&self, benchmarks: &[BenchmarkKind]) -> bool {
+        self.only.is_empty() || benchmarks.iter().any(|part| self.only.contains(part))
     }
 }
 
-fn parse_skew(text: &str) -> Result<f64, String> {
+fn parse_zipf_exponent(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(skew) if (0.0..=4.0).contains(&skew) => Ok(skew),
         _ => Err("must be a number from 0 to 4".into()),

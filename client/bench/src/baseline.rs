@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Table;
 
-use super::labels::label;
-use super::report::{Report, format_number};
+use super::labels::display_label;
+use super::report::{BenchReport, format_number};
 
 /// The results of an earlier benchmark run, parsed from its JSON output.
 #[derive(Debug, Default, Deserialize)]
@@ -44,10 +44,10 @@ pub(crate) struct MetricComparison {
 
 impl BaselineReport {
     /// Reads the results of an earlier run from a file created with `sojourn --output json bench`.
-    pub(crate) fn read(file: &Path) -> Result<Self, CliError> {
+    pub(crate) fn read_from_file(file: &Path) -> Result<Self, CliError> {
         let file_name = file.display();
-        let bytes =
-            std::fs::read(file).map_err(|error| CliError::io(format!("cannot read {file_name}"), error))?;
+        let bytes = std::fs::read(file)
+            .map_err(|error| CliError::from_io_error(format!("cannot read {file_name}"), error))?;
         let invalid_file = |reason: String| {
             let hint = "create the file with `sojourn --output json bench > FILE`";
             CliError::Usage(format!("{file_name} is not a saved benchmark result: {reason}; {hint}"))
@@ -63,7 +63,7 @@ impl BaselineReport {
     }
 
     /// Returns a comparison for each metric that appears both in this baseline and in `report`.
-    pub(crate) fn compare(&self, report: &Report) -> Vec<MetricComparison> {
+    pub(crate) fn compare_with_report(&self, report: &BenchReport) -> Vec<MetricComparison> {
         let mut comparisons = Vec::new();
         for load in &report.loads {
             let Some(before) = self.loads.iter().find(|before| before.name == load.name) else { continue };
@@ -74,10 +74,10 @@ impl BaselineReport {
                 cpu_us.map(|cpu_us| metric_comparison(format!("{}: server CPU, µs", load.name), cpu_us)),
             );
         }
-        for figure in &report.figures {
-            let before = self.figures.iter().find(|before| before.name == figure.name);
+        for metric in &report.figures {
+            let before = self.figures.iter().find(|before| before.name == metric.name);
             comparisons.extend(
-                before.map(|before| metric_comparison(figure.name.clone(), (before.value, figure.value))),
+                before.map(|before| metric_comparison(metric.name.clone(), (before.value, metric.value))),
             );
         }
         comparisons
@@ -89,11 +89,11 @@ fn metric_comparison(name: String, (before, now): (f64, f64)) -> MetricCompariso
 }
 
 /// Formats the comparisons as a table that includes the ratio of each current value to its baseline.
-pub(crate) fn comparison_table(comparisons: &[MetricComparison]) -> Table {
+pub(crate) fn format_comparison_table(comparisons: &[MetricComparison]) -> Table {
     let mut table = Table::new(["METRIC", "BEFORE", "NOW", "NOW / BEFORE"]);
     for MetricComparison { name, before, now } in comparisons {
         let ratio = if *before == 0.0 { "-".to_owned() } else { format_number(now / before) };
-        table.add_row([label(name), format_number(*before), format_number(*now), ratio]);
+        table.add_row([display_label(name), format_number(*before), format_number(*now), ratio]);
     }
     table
 }
@@ -105,19 +105,19 @@ mod tests {
     fn read_baseline(bytes: &[u8]) -> Result<BaselineReport, CliError> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), bytes).unwrap();
-        BaselineReport::read(file.path())
+        BaselineReport::read_from_file(file.path())
     }
 
     #[test]
     fn compares_metrics_with_the_same_name() {
         let text = "\u{feff}{\"figures\": [{\"name\": \"read\", \"value\": 8.0, \"unit\": \"µs\"}]}";
         let earlier = read_baseline(text.as_bytes()).unwrap();
-        let mut report = Report::default();
+        let mut report = BenchReport::default();
         report.add_metric("read", 2.0, "µs", "");
         report.add_metric("new", 1.0, "µs", "");
-        let compared = earlier.compare(&report);
+        let compared = earlier.compare_with_report(&report);
         assert_eq!(compared, [MetricComparison { name: "read".into(), before: 8.0, now: 2.0 }]);
-        assert!(comparison_table(&compared).render()[1].ends_with("0.250"));
+        assert!(format_comparison_table(&compared).render()[1].ends_with("0.250"));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::args::BenchArgs;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for checking whether an existing cluster is already running.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const RUNNING_CLUSTER_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The cluster that a benchmark measures. Either the benchmark started it, or it was already running.
 pub(crate) struct BenchCluster {
@@ -38,7 +38,7 @@ pub(crate) struct BenchCluster {
 impl BenchCluster {
     /// Starts a new cluster in a temporary directory.
     pub(crate) async fn start_temporary(args: &BenchArgs, regions: Vec<String>) -> Result<Self, CliError> {
-        Self::start_customized(args, regions, |_| ()).await
+        Self::start_with_custom_spec(args, regions, |_| ()).await
     }
 
     /// Starts a temporary cluster whose nodes use the given storage engine settings.
@@ -47,7 +47,7 @@ impl BenchCluster {
         regions: Vec<String>,
         engine: EngineSection,
     ) -> Result<Self, CliError> {
-        Self::start_customized(args, regions, |plan| plan.engine = engine).await
+        Self::start_with_custom_spec(args, regions, |plan| plan.engine_config = engine).await
     }
 
     /// Starts a temporary cluster with access control, a rate limit and the audit log enabled.
@@ -55,10 +55,10 @@ impl BenchCluster {
         args: &BenchArgs,
         regions: Vec<String>,
     ) -> Result<Self, CliError> {
-        Self::start_customized(args, regions, |plan| plan.has_access_control = true).await
+        Self::start_with_custom_spec(args, regions, |plan| plan.has_access_control = true).await
     }
 
-    async fn start_customized(
+    async fn start_with_custom_spec(
         args: &BenchArgs,
         regions: Vec<String>,
         customize: impl FnOnce(&mut LocalClusterSpec),
@@ -66,12 +66,15 @@ impl BenchCluster {
         let temp_dir = tempfile::Builder::new()
             .prefix("sojourn-bench-")
             .tempdir()
-            .map_err(|error| CliError::io("cannot create a temporary directory", error))?;
+            .map_err(|error| CliError::from_io_error("cannot create a temporary directory", error))?;
         let nodes = regions.len() * usize::from(args.nodes);
         // Each node needs three ports: gRPC, operations and Redis.
         let base_port = find_free_base_port(3 * nodes)?;
-        let mut plan =
-            LocalClusterSpec::new(temp_dir.path(), &cluster_shape(args, Some(regions)), Some(base_port))?;
+        let mut plan = LocalClusterSpec::new(
+            temp_dir.path(),
+            &cluster_shape_from_args(args, Some(regions)),
+            Some(base_port),
+        )?;
         customize(&mut plan);
         let port_after = |count| u16::try_from(count).ok().and_then(|count| base_port.checked_add(count));
         (plan.operations_base_port, plan.redis_base_port) = (port_after(nodes), port_after(2 * nodes));
@@ -81,7 +84,7 @@ impl BenchCluster {
     /// Connects to the cluster in `dir`. Creates or starts the cluster first if necessary.
     pub(crate) async fn open_or_start(args: &BenchArgs, dir: &Path) -> Result<Self, CliError> {
         if let Some(state) = ClusterState::read_if_exists(dir)? {
-            if connect_to_region(&state, None, PROBE_TIMEOUT).await.is_ok() {
+            if connect_to_region(&state, None, RUNNING_CLUSTER_PROBE_TIMEOUT).await.is_ok() {
                 return Ok(Self {
                     state,
                     local_cluster: None,
@@ -90,14 +93,20 @@ impl BenchCluster {
                     _temp_dir: None,
                 });
             }
-            return Self::start(LocalClusterSpec::new(dir, &cluster_shape(args, None), None)?, None).await;
+            return Self::start(
+                LocalClusterSpec::new(dir, &cluster_shape_from_args(args, None), None)?,
+                None,
+            )
+            .await;
         }
-        let regions = args.regions.clone().unwrap_or_else(|| super::SINGLE_REGION.map(String::from).to_vec());
-        Self::start(LocalClusterSpec::new(dir, &cluster_shape(args, Some(regions)), None)?, None).await
+        let regions =
+            args.regions.clone().unwrap_or_else(|| super::DEFAULT_SINGLE_REGION.map(String::from).to_vec());
+        Self::start(LocalClusterSpec::new(dir, &cluster_shape_from_args(args, Some(regions)), None)?, None)
+            .await
     }
 
     async fn start(plan: LocalClusterSpec, temp_dir: Option<TempDir>) -> Result<Self, CliError> {
-        let state = plan.state.clone();
+        let state = plan.cluster_state.clone();
         let metrics_address = state.nodes.first().and_then(|node| plan.operations_address(node));
         let redis_port = plan.redis_base_port;
         let cluster = LocalCluster::start(plan).await?;
@@ -123,7 +132,7 @@ impl BenchCluster {
     /// Returns the first node of the first region, which receives the unary gRPC requests.
     pub(crate) fn first_node(&self) -> Result<&NodeEntry, CliError> {
         let mut nodes = self.state.nodes_in_region(self.first_region());
-        nodes.next().ok_or_else(|| CliError::Failed("the cluster has no nodes".into()))
+        nodes.next().ok_or_else(|| CliError::Other("the cluster has no nodes".into()))
     }
 
     /// Returns the address at which the first node serves Prometheus metrics. Returns `None` unless the
@@ -146,7 +155,7 @@ impl BenchCluster {
     pub(crate) fn local_cluster(&self) -> Result<&LocalCluster, CliError> {
         self.local_cluster
             .as_ref()
-            .ok_or_else(|| CliError::Failed("the cluster was not started by the benchmark".into()))
+            .ok_or_else(|| CliError::Other("the cluster was not started by the benchmark".into()))
     }
 
     /// Returns the first node's Redis port. Returns `None` unless the benchmark created the cluster in a
@@ -161,7 +170,7 @@ impl BenchCluster {
     }
 
     /// Fetches the status of every node in `region`, or of all nodes if `region` is `None`.
-    pub(crate) async fn node_statuses(
+    pub(crate) async fn fetch_node_statuses(
         &self,
         client: &Client,
         region: Option<&str>,
@@ -175,21 +184,22 @@ impl BenchCluster {
 
     /// Returns true once the nodes have deleted all sessions. The cluster still stores one record for each of
     /// the `user_count` users who logged in, so those records are not counted.
-    pub(crate) async fn has_only_principal_records(
+    pub(crate) async fn are_all_sessions_deleted(
         &self,
         client: &Client,
         user_count: usize,
     ) -> Result<bool, CliError> {
         // A cluster also keeps a few records for itself, such as the marker of the Redis key format.
         const INTERNAL_RECORDS_MAX: u64 = 16;
-        let records: u64 = self.node_statuses(client, None).await?.iter().map(|status| status.sessions).sum();
+        let records: u64 =
+            self.fetch_node_statuses(client, None).await?.iter().map(|status| status.sessions).sum();
         Ok(records <= user_count as u64 + INTERNAL_RECORDS_MAX)
     }
 
     /// Returns the total CPU time that all nodes have used, in microseconds, or `None` if any node does not
     /// report its CPU time.
     pub(crate) async fn total_cpu_us(&self, client: &Client) -> Option<u64> {
-        let statuses = self.node_statuses(client, None).await.ok()?;
+        let statuses = self.fetch_node_statuses(client, None).await.ok()?;
         let times = statuses.iter().map(|status| Some(status.cpu_us_total).filter(|cpu_us| *cpu_us > 0));
         times.sum()
     }
@@ -197,7 +207,7 @@ impl BenchCluster {
     /// Returns the total resident memory (RSS) of all node processes in bytes, or `None` if the benchmark did
     /// not start them.
     pub(crate) async fn total_resident_bytes(&self) -> Option<u64> {
-        self.sum_process_stat(procfs::resident_bytes).await
+        self.sum_process_stat(procfs::resident_memory_bytes).await
     }
 
     /// Calls `read_stat` with the process ID of each node and sums the results. Returns `None` if the
@@ -209,8 +219,8 @@ impl BenchCluster {
 
     /// Returns the total bytes that all node processes have written to disk, or `None` if the benchmark did
     /// not start them.
-    pub(crate) async fn total_written_bytes(&self) -> Option<u64> {
-        self.sum_process_stat(procfs::written_bytes).await
+    pub(crate) async fn total_disk_written_bytes(&self) -> Option<u64> {
+        self.sum_process_stat(procfs::disk_written_bytes).await
     }
 
     /// Restarts the first node with its existing data and waits until it is ready. Does nothing if the
@@ -231,7 +241,7 @@ impl BenchCluster {
     }
 }
 
-fn cluster_shape(args: &BenchArgs, regions: Option<Vec<String>>) -> ClusterShape {
+fn cluster_shape_from_args(args: &BenchArgs, regions: Option<Vec<String>>) -> ClusterShape {
     let nodes = regions.is_some().then_some(args.nodes);
     ClusterShape { regions, nodes, wan: args.wan, wan_jitter: Duration::ZERO, wan_bandwidth: None }
 }

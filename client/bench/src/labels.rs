@@ -5,7 +5,7 @@
 
 /// The text replacements that turn a result's stable name or unit into its display label, as (phrase,
 /// replacement). They are applied in order.
-const PHRASES: &[(&str, &str)] = &[
+const LABEL_REPLACEMENTS: &[(&str, &str)] = &[
     // Throughput and CPU time.
     ("reads a second and core", "reads per second per core"),
     ("server CPU of a ", "server CPU per "),
@@ -73,8 +73,10 @@ const PHRASES: &[(&str, &str)] = &[
 ];
 
 /// Returns the readable label that tables show for a benchmark result's name or unit.
-pub(super) fn label(name: &str) -> String {
-    PHRASES.iter().fold(name.to_owned(), |text, &(phrase, replacement)| text.replace(phrase, replacement))
+pub(super) fn display_label(name: &str) -> String {
+    LABEL_REPLACEMENTS
+        .iter()
+        .fold(name.to_owned(), |text, &(phrase, replacement)| text.replace(phrase, replacement))
 }
 
 #[cfg(test)]
@@ -83,8 +85,8 @@ mod tests {
 
     #[test]
     fn phrases_are_replaced_and_other_text_is_kept() {
-        assert_eq!(label("visible in another region, p99"), "cross-region replication lag, p99");
-        assert_eq!(label("read, with guards: calls/s"), "read, with access control: requests/s");
-        assert_eq!(label("buffered write"), "buffered write");
+        assert_eq!(display_label("visible in another region, p99"), "cross-region replication lag, p99");
+        assert_eq!(display_label("read, with guards: calls/s"), "read, with access control: requests/s");
+        assert_eq!(display_label("buffered write"), "buffered write");
     }
 }

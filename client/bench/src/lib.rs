@@ -25,7 +25,7 @@ use std::path::Path;
 
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 
 use self::baseline::BaselineReport;
 use self::bench_cluster::BenchCluster;
@@ -33,26 +33,26 @@ use self::benchmarks::{
     beyond_memory, churn, cross_region, footprint, large_sessions, lifecycle, memory, recovery,
     redis_clients, replicas, scale, security_overhead, throughput,
 };
-use self::report::Report;
+use self::report::BenchReport;
 use self::sessions::SessionShape;
-use crate::args::{BenchArgs, Part};
+use crate::args::{BenchArgs, BenchmarkKind};
 
 /// The default regions for the throughput and memory benchmarks. There is only one, because a second region
 /// would compete for this machine's CPU.
-const SINGLE_REGION: [&str; 1] = ["eu"];
+const DEFAULT_SINGLE_REGION: [&str; 1] = ["eu"];
 /// The default regions for the cross-region replication benchmarks.
-const TWO_REGIONS: [&str; 2] = ["eu", "us"];
+const DEFAULT_TWO_REGIONS: [&str; 2] = ["eu", "us"];
 
 /// Runs the selected benchmarks, or stops early on Ctrl-C. If `data_dir` is set, measures the local cluster
 /// in that directory instead of a temporary cluster.
 pub async fn run(data_dir: Option<&Path>, args: BenchArgs, output: &Output) -> Result<(), CliError> {
-    args.mix().map_err(CliError::Usage)?;
+    args.request_mix().map_err(CliError::Usage)?;
     if args.callers > args.sessions.max(1) * 1_000 {
         return Err(CliError::Usage("--callers must not exceed 1,000 times --sessions".into()));
     }
     tokio::select! {
         outcome = run_benchmarks(data_dir, &args, output) => outcome,
-        _ = tokio::signal::ctrl_c() => Err(CliError::Failed("interrupted".into())),
+        _ = tokio::signal::ctrl_c() => Err(CliError::Other("interrupted".into())),
     }
 }
 
@@ -63,13 +63,13 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
         );
     }
     // Read the baseline first, so that an invalid file is reported before the benchmarks run.
-    let baseline = args.against.as_deref().map(BaselineReport::read).transpose()?;
-    let mut report = Report::default();
-    let progress = Progress::new(output);
+    let baseline = args.against.as_deref().map(BaselineReport::read_from_file).transpose()?;
+    let mut report = BenchReport::default();
+    let progress = ProgressSpinner::new(output);
     let mut multi_region_cluster = None;
-    if args.wants(&throughput::PARTS) || args.wants(&[Part::Memory]) {
-        progress.set_step("starting a cluster");
-        let cluster = open_or_start_cluster(data_dir, args, &SINGLE_REGION).await?;
+    if args.selects_any(&throughput::THROUGHPUT_BENCHMARKS) || args.selects_any(&[BenchmarkKind::Memory]) {
+        progress.set_message("starting a cluster");
+        let cluster = open_or_start_cluster(data_dir, args, &DEFAULT_SINGLE_REGION).await?;
         run_single_region_benchmarks(&cluster, args, &progress, &mut report).await;
         // A cluster with several regions is kept for the cross-region benchmarks.
         if cluster.second_region().is_some() {
@@ -78,91 +78,91 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
             cluster.stop().await?
         }
     }
-    if args.wants(&cross_region::PARTS) {
-        progress.set_step("starting a multi-region cluster");
+    if args.selects_any(&cross_region::CROSS_REGION_BENCHMARKS) {
+        progress.set_message("starting a multi-region cluster");
         let cluster = match multi_region_cluster.take() {
             Some(cluster) => cluster,
             None => start_multi_region_cluster(data_dir, args).await?,
         };
-        let benchmark = async |report: &mut Report| {
+        let benchmark = async |report: &mut BenchReport| {
             cross_region::CrossRegionBenchmarks::prepare(&cluster, args).await?.run(&progress, report).await;
             Ok(())
         };
         report.run_benchmark(&progress, "cross-region replication", benchmark).await;
         multi_region_cluster = Some(cluster);
     }
-    if args.wants(&[Part::Redis]) {
+    if args.selects_any(&[BenchmarkKind::Redis]) {
         let title = "Redis protocol performance compared with Redis";
         report.run_benchmark(&progress, title, async |report| redis_clients::run(args, report).await).await;
     }
-    if args.wants(&[Part::Footprint]) {
+    if args.selects_any(&[BenchmarkKind::Footprint]) {
         let title = "process memory compared with Redis";
         report.run_benchmark(&progress, title, async |report| footprint::run(args, report).await).await;
     }
-    if args.wants(&[Part::Growth]) {
+    if args.selects_any(&[BenchmarkKind::Growth]) {
         let title = "request cost for large sessions";
         report.run_benchmark(&progress, title, async |report| large_sessions::run(args, report).await).await;
     }
-    if args.wants(&[Part::BeyondMemory]) {
+    if args.selects_any(&[BenchmarkKind::BeyondMemory]) {
         let title = "sessions that exceed the cache";
         report.run_benchmark(&progress, title, async |report| beyond_memory::run(args, report).await).await;
     }
-    if args.wants(&[Part::Guards]) {
+    if args.selects_any(&[BenchmarkKind::Guards]) {
         let title = "access control, audit log and encryption overhead";
         report
             .run_benchmark(&progress, title, async |report| security_overhead::run(args, report).await)
             .await;
     }
-    if args.wants(&[Part::Replicas]) {
+    if args.selects_any(&[BenchmarkKind::Replicas]) {
         let title = "write cost per additional replica";
         report.run_benchmark(&progress, title, async |report| replicas::run(args, report).await).await;
     }
-    if args.wants(&[Part::Turnover]) {
+    if args.selects_any(&[BenchmarkKind::Turnover]) {
         let title = "memory under session churn";
         report
             .run_benchmark(&progress, title, async |report| churn::run(args, &progress, report).await)
             .await;
     }
     // The remaining benchmarks are not in the default set. They run only if `--only` names them.
-    if args.only.contains(&Part::Life) {
+    if args.only.contains(&BenchmarkKind::Life) {
         let title = "memory and disk over the session lifecycle";
         report
             .run_benchmark(&progress, title, async |report| lifecycle::run(args, &progress, report).await)
             .await;
     }
-    if args.only.contains(&Part::Recovery) {
+    if args.only.contains(&BenchmarkKind::Recovery) {
         recovery::run(args, &progress, &mut report).await;
     }
-    if args.only.contains(&Part::Scale) {
+    if args.only.contains(&BenchmarkKind::Scale) {
         scale::run(args, &progress, &mut report).await;
     }
     drop(progress);
     if let Some(baseline) = baseline {
-        report.compared = baseline.compare(&report);
+        report.compared = baseline.compare_with_report(&report);
     }
     report.print(output);
     if let Some(cluster) = multi_region_cluster {
         cluster.stop().await?;
     }
-    report.check_failures()
+    report.ensure_no_failures()
 }
 
 async fn run_single_region_benchmarks(
     cluster: &BenchCluster,
     args: &BenchArgs,
-    progress: &Progress,
-    report: &mut Report,
+    progress: &ProgressSpinner,
+    report: &mut BenchReport,
 ) {
     let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
     // Measure memory first, before other benchmarks have created sessions.
-    if args.wants(&[Part::Memory]) {
-        let benchmark = async |report: &mut Report| {
+    if args.selects_any(&[BenchmarkKind::Memory]) {
+        let benchmark = async |report: &mut BenchReport| {
             memory::run(cluster, &cluster.connect_client(cluster.first_region()).await?, shape, report).await
         };
         report.run_benchmark(progress, "memory per session", benchmark).await;
     }
-    if args.wants(&throughput::PARTS) {
-        let benchmark = async |report: &mut Report| {
+    if args.selects_any(&throughput::THROUGHPUT_BENCHMARKS) {
+        let benchmark = async |report: &mut BenchReport| {
             let client = cluster.connect_client(cluster.first_region()).await?;
             throughput::ThroughputBenchmarks::prepare(cluster, client, args, shape)
                 .await?
@@ -192,14 +192,15 @@ async fn start_multi_region_cluster(
     data_dir: Option<&Path>,
     args: &BenchArgs,
 ) -> Result<BenchCluster, CliError> {
-    let is_cross_region_only = !args.wants(&throughput::PARTS) && !args.wants(&[Part::Memory]);
+    let is_cross_region_only =
+        !args.selects_any(&throughput::THROUGHPUT_BENCHMARKS) && !args.selects_any(&[BenchmarkKind::Memory]);
     if is_cross_region_only && data_dir.is_some() {
-        return open_or_start_cluster(data_dir, args, &TWO_REGIONS).await;
+        return open_or_start_cluster(data_dir, args, &DEFAULT_TWO_REGIONS).await;
     }
     let requested_regions = args.regions.clone().filter(|regions| regions.len() > 1);
     BenchCluster::start_temporary(
         args,
-        requested_regions.unwrap_or_else(|| TWO_REGIONS.map(String::from).to_vec()),
+        requested_regions.unwrap_or_else(|| DEFAULT_TWO_REGIONS.map(String::from).to_vec()),
     )
     .await
 }

@@ -2,32 +2,32 @@
 
 /// The unit in which `/proc` reports CPU time (one clock tick), in microseconds. Linux's `USER_HZ` is 100
 /// ticks per second.
-const TICK_US: u64 = 10_000;
+const CLOCK_TICK_US: u64 = 10_000;
 
 /// Returns the user plus system CPU time of a process in microseconds, or `None` if `/proc` is unavailable.
-pub(crate) fn cpu_us(pid: u32) -> Option<u64> {
+pub(crate) fn cpu_time_us(pid: u32) -> Option<u64> {
     parse_cpu_us(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
 /// Returns the resident memory (RSS) of a process in bytes, or `None` if `/proc` is unavailable.
-pub(crate) fn resident_bytes(pid: u32) -> Option<u64> {
+pub(crate) fn resident_memory_bytes(pid: u32) -> Option<u64> {
     parse_memory_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "VmRSS:")
 }
 
 /// Returns the anonymous resident memory of a process in bytes. This excludes file-backed pages such as the
 /// binary, which the kernel can evict and reload at any time.
-pub(crate) fn anonymous_bytes(pid: u32) -> Option<u64> {
+pub(crate) fn anonymous_memory_bytes(pid: u32) -> Option<u64> {
     parse_memory_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "RssAnon:")
 }
 
 /// Returns the total bytes that a process has written to disk, or `None` if `/proc` is unavailable.
-pub(crate) fn written_bytes(pid: u32) -> Option<u64> {
-    parse_written_bytes(&std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?)
+pub(crate) fn disk_written_bytes(pid: u32) -> Option<u64> {
+    parse_disk_written_bytes(&std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?)
 }
 
 /// Returns the total bytes that a process has read from files and sockets, or `None` if `/proc` is
 /// unavailable.
-pub(crate) fn read_bytes(pid: u32) -> Option<u64> {
+pub(crate) fn io_read_bytes(pid: u32) -> Option<u64> {
     let io = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
     io.lines().find_map(|line| line.strip_prefix("rchar: "))?.trim().parse().ok()
 }
@@ -49,7 +49,7 @@ fn parse_cpu_us(stat: &str) -> Option<u64> {
     let mut fields = after_name.split_ascii_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;
     let system: u64 = fields.next()?.parse().ok()?;
-    Some((user + system) * TICK_US)
+    Some((user + system) * CLOCK_TICK_US)
 }
 
 fn parse_memory_bytes(status: &str, field: &str) -> Option<u64> {
@@ -58,7 +58,7 @@ fn parse_memory_bytes(status: &str, field: &str) -> Option<u64> {
     Some(kib * 1024)
 }
 
-fn parse_written_bytes(io: &str) -> Option<u64> {
+fn parse_disk_written_bytes(io: &str) -> Option<u64> {
     io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.trim().parse().ok()
 }
 
@@ -71,7 +71,7 @@ mod tests {
         assert_eq!(parse_cpu_us("7 (a b) c) S 1 2 3 4 5 6 7 8 9 10 250 50 0 0 20"), Some(3_000_000));
         assert_eq!(parse_cpu_us("7 (a) S 1"), None);
         assert_eq!(
-            parse_written_bytes("rchar: 5\nwrite_bytes: 4096\ncancelled_write_bytes: 7\n"),
+            parse_disk_written_bytes("rchar: 5\nwrite_bytes: 4096\ncancelled_write_bytes: 7\n"),
             Some(4_096)
         );
         assert_eq!(

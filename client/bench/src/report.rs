@@ -3,15 +3,15 @@
 use serde::Serialize;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 
 use super::baseline::{self, MetricComparison};
-use super::labels::label;
-use super::workload::Measurement;
+use super::labels::display_label;
+use super::workload::WorkloadMeasurement;
 
 /// The results of one `sojourn bench` run.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Report {
+pub(crate) struct BenchReport {
     /// The throughput and latency of each workload.
     pub(crate) loads: Vec<WorkloadResult>,
     /// Individual metrics, such as memory usage and ratios between workloads.
@@ -78,13 +78,13 @@ pub(crate) struct Metric {
 
 impl WorkloadResult {
     /// Summarizes a workload's measurement as throughput, CPU cost and latency percentiles.
-    pub(crate) fn new(name: &str, measurement: &Measurement) -> Self {
-        let latency_at = |quantile| measurement.latency_us.value_at_quantile(quantile);
+    pub(crate) fn new(name: &str, measurement: &WorkloadMeasurement) -> Self {
+        let latency_at = |quantile| measurement.latency_histogram_us.value_at_quantile(quantile);
         let server_cpu_us = measurement.cpu_us_per_request();
         Self {
             name: name.to_owned(),
-            calls: measurement.latency_us.len(),
-            errors: measurement.errors,
+            calls: measurement.latency_histogram_us.len(),
+            errors: measurement.error_count,
             first_error: measurement.first_error.clone(),
             rate_per_s: measurement.throughput_per_s(),
             server_cpu_us,
@@ -93,12 +93,12 @@ impl WorkloadResult {
             p90_us: latency_at(0.9),
             p99_us: latency_at(0.99),
             p999_us: latency_at(0.999),
-            max_us: measurement.latency_us.max(),
+            max_us: measurement.latency_histogram_us.max(),
         }
     }
 }
 
-impl Report {
+impl BenchReport {
     /// Adds a metric to the report. `target` is the goal that the value should meet, such as `≤ 2.5`. `unit`
     /// and `target` may be empty.
     pub(crate) fn add_metric(&mut self, name: &str, value: f64, unit: &str, target: &str) {
@@ -112,13 +112,13 @@ impl Report {
     /// benchmarks still run.
     pub(crate) async fn run_benchmark(
         &mut self,
-        progress: &Progress,
-        part: &str,
+        progress: &ProgressSpinner,
+        title: &str,
         measure: impl AsyncFnOnce(&mut Self) -> Result<(), CliError>,
     ) {
-        progress.set_step(part);
+        progress.set_message(title);
         if let Err(error) = measure(self).await {
-            self.failed.push(FailedBenchmark { part: part.to_owned(), error: error.to_string() });
+            self.failed.push(FailedBenchmark { part: title.to_owned(), error: error.to_string() });
         }
     }
 
@@ -126,10 +126,10 @@ impl Report {
     ///
     /// # Errors
     /// Fails if at least one benchmark failed.
-    pub(crate) fn check_failures(&self) -> Result<(), CliError> {
+    pub(crate) fn ensure_no_failures(&self) -> Result<(), CliError> {
         match self.failed.len() {
             0 => Ok(()),
-            failed => Err(CliError::Failed(format!("{failed} benchmarks failed; see the errors above"))),
+            failed => Err(CliError::Other(format!("{failed} benchmarks failed; see the errors above"))),
         }
     }
 
@@ -144,7 +144,7 @@ impl Report {
         output.print_table(&self.metric_table());
         if !self.compared.is_empty() {
             output.print_line("");
-            output.print_table(&baseline::comparison_table(&self.compared));
+            output.print_table(&baseline::format_comparison_table(&self.compared));
         }
         self.notes.iter().for_each(|note| output.print_note(note));
         for FailedBenchmark { part, error } in &self.failed {
@@ -152,7 +152,7 @@ impl Report {
         }
         for load in self.loads.iter().filter(|load| load.errors > 0) {
             let reason = load.first_error.as_deref().unwrap_or_default();
-            let workload = label(&load.name);
+            let workload = display_label(&load.name);
             output
                 .print_note(format!("{} requests failed in workload \"{workload}\": {reason}", load.errors));
         }
@@ -163,7 +163,7 @@ impl Report {
             Table::new(["WORKLOAD", "REQUESTS/S", "CPU", "P50", "P90", "P99", "P99.9", "MAX", "ERRORS"]);
         for load in &self.loads {
             table.add_row([
-                label(&load.name),
+                display_label(&load.name),
                 format_number(load.rate_per_s),
                 load.server_cpu_us.map_or_else(|| "-".to_owned(), format_number),
                 load.p50_us.to_string(),
@@ -181,7 +181,12 @@ impl Report {
         let mut table = Table::new(["METRIC", "RESULT", "", "TARGET"]);
         for metric in &self.figures {
             let target = metric.target.clone();
-            table.add_row([label(&metric.name), format_number(metric.value), label(&metric.unit), target]);
+            table.add_row([
+                display_label(&metric.name),
+                format_number(metric.value),
+                display_label(&metric.unit),
+                target,
+            ]);
         }
         table
     }
@@ -210,7 +215,7 @@ mod tests {
 
     #[test]
     fn metric_row_includes_its_target() {
-        let mut report = Report::default();
+        let mut report = BenchReport::default();
         report.add_metric("read", 2.0, "µs", "≤ 2.5");
         let rows = report.metric_table().render();
         assert!(rows[1].starts_with("read") && rows[1].ends_with("≤ 2.5"), "{rows:?}");

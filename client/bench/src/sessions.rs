@@ -9,7 +9,7 @@ use sojourn_client::{Auth, Changes, Client, SessionId};
 use sojourn_toolkit::error::CliError;
 
 /// The namespace of all benchmark sessions.
-pub(crate) const NAMESPACE: &str = "bench";
+pub(crate) const BENCH_NAMESPACE: &str = "bench";
 
 /// The number and size of the attributes in a benchmark session.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ impl SessionShape {
     }
 
     /// Returns a `Changes` value that sets every attribute of a session with this shape.
-    pub(crate) fn set_all_attributes(self) -> Changes {
+    pub(crate) fn changes_for_all_attributes(self) -> Changes {
         (0..u64::from(self.attribute_count)).fold(Changes::new(), |changes, field| {
             changes.set(self.attribute_name(field), self.attribute_value(field))
         })
@@ -56,7 +56,7 @@ pub(crate) enum LoginMode {
 const CREATE_TIMEOUT_MS: u32 = 60_000;
 
 /// Creates `count` sessions with the given absolute timeout. Each session is logged in as a different user.
-pub(crate) async fn create_expiring(
+pub(crate) async fn create_expiring_sessions(
     client: &Client,
     shape: SessionShape,
     count: usize,
@@ -65,8 +65,8 @@ pub(crate) async fn create_expiring(
 ) -> Result<Arc<[SessionId]>, CliError> {
     let lifetime_ms = u64::try_from(absolute_timeout.as_millis()).unwrap_or(u64::MAX);
     let create = |number| async move {
-        let changes = shape.set_all_attributes().auth(Auth::new(format!("user-{number}")));
-        let request = client.create(NAMESPACE).changes(changes).absolute_timeout_ms(lifetime_ms);
+        let changes = shape.changes_for_all_attributes().auth(Auth::new(format!("user-{number}")));
+        let request = client.create(BENCH_NAMESPACE).changes(changes).absolute_timeout_ms(lifetime_ms);
         // Use a long timeout, because the node delays writes when its disk falls behind.
         let request = request.timeout_ms(CREATE_TIMEOUT_MS);
         Ok::<_, CliError>(request.await?.id)
@@ -77,7 +77,7 @@ pub(crate) async fn create_expiring(
 }
 
 /// Creates `count` sessions, with up to `concurrency` requests in flight.
-pub(crate) async fn create(
+pub(crate) async fn create_sessions(
     client: &Client,
     shape: SessionShape,
     count: usize,
@@ -86,10 +86,12 @@ pub(crate) async fn create(
 ) -> Result<Arc<[SessionId]>, CliError> {
     let create = |number| async move {
         let changes = match login_mode {
-            LoginMode::Anonymous => shape.set_all_attributes(),
-            LoginMode::UserPerSession => shape.set_all_attributes().auth(Auth::new(format!("user-{number}"))),
+            LoginMode::Anonymous => shape.changes_for_all_attributes(),
+            LoginMode::UserPerSession => {
+                shape.changes_for_all_attributes().auth(Auth::new(format!("user-{number}")))
+            }
         };
-        let created = client.create(NAMESPACE).changes(changes).await?;
+        let created = client.create(BENCH_NAMESPACE).changes(changes).await?;
         Ok::<_, CliError>(created.id)
     };
     let ids: Vec<SessionId> =

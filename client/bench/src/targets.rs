@@ -11,7 +11,7 @@ use sojourn_toolkit::error::CliError;
 use tonic::transport::Channel;
 
 use super::echo::MessageSizes;
-use super::sessions::{NAMESPACE, SessionShape};
+use super::sessions::{BENCH_NAMESPACE, SessionShape};
 use super::workload::{Operation, OperationKind, WorkloadTarget};
 
 /// The session IDs and settings from which a benchmark builds each request.
@@ -20,7 +20,7 @@ pub(crate) struct RequestTemplate {
     /// The IDs of the sessions that the requests read and write.
     pub(crate) session_ids: Arc<[SessionId]>,
     /// The number and size of the attributes in each session.
-    pub(crate) shape: SessionShape,
+    pub(crate) session_shape: SessionShape,
     /// Whether nodes sync each write to disk before they respond.
     pub(crate) durability: Durability,
 }
@@ -30,18 +30,18 @@ impl RequestTemplate {
         &self.session_ids[operation.session_index % self.session_ids.len()]
     }
 
-    fn get_request(&self, operation: Operation) -> GetRequest {
+    fn build_get_request(&self, operation: Operation) -> GetRequest {
         let session_id = self.session_id_for(operation).reveal().to_owned();
-        GetRequest { namespace: NAMESPACE.to_owned(), session_id, options: None }
+        GetRequest { namespace: BENCH_NAMESPACE.to_owned(), session_id, options: None }
     }
 
-    fn update_request(&self, operation: Operation) -> UpdateRequest {
+    fn build_update_request(&self, operation: Operation) -> UpdateRequest {
         let value = v1::Value {
-            kind: Some(v1::value::Kind::Data(self.shape.attribute_value(operation.sequence_number))),
+            kind: Some(v1::value::Kind::Data(self.session_shape.attribute_value(operation.sequence_number))),
         };
-        let set_attributes = [(self.shape.attribute_name(operation.sequence_number), value)].into();
+        let set_attributes = [(self.session_shape.attribute_name(operation.sequence_number), value)].into();
         UpdateRequest {
-            namespace: NAMESPACE.to_owned(),
+            namespace: BENCH_NAMESPACE.to_owned(),
             session_id: self.session_id_for(operation).reveal().to_owned(),
             changes: Some(v1::Changes { set_attributes, ..v1::Changes::default() }),
             options: self.write_options(),
@@ -49,10 +49,10 @@ impl RequestTemplate {
         }
     }
 
-    fn touch_request(&self, operation: Operation) -> TouchRequest {
+    fn build_touch_request(&self, operation: Operation) -> TouchRequest {
         let session_id = self.session_id_for(operation).reveal().to_owned();
         TouchRequest {
-            namespace: NAMESPACE.to_owned(),
+            namespace: BENCH_NAMESPACE.to_owned(),
             session_id,
             options: self.write_options(),
             ..TouchRequest::default()
@@ -79,17 +79,19 @@ pub(crate) struct ClientLibraryTarget {
 impl WorkloadTarget for ClientLibraryTarget {
     async fn execute(&self, operation: Operation) -> Result<(), String> {
         let client = &self.client;
-        let calls = &self.template;
-        let id = calls.session_id_for(operation);
+        let request_template = &self.template;
+        let id = request_template.session_id_for(operation);
         let outcome = match operation.kind {
-            OperationKind::Read => client.get(NAMESPACE, id).await.map(drop),
+            OperationKind::Read => client.get(BENCH_NAMESPACE, id).await.map(drop),
             OperationKind::Write => {
-                let name = calls.shape.attribute_name(operation.sequence_number);
-                let value = calls.shape.attribute_value(operation.sequence_number);
-                let update = client.update(NAMESPACE, id, Changes::new().set(name, value));
-                update.durability(calls.durability).await.map(drop)
+                let name = request_template.session_shape.attribute_name(operation.sequence_number);
+                let value = request_template.session_shape.attribute_value(operation.sequence_number);
+                let update = client.update(BENCH_NAMESPACE, id, Changes::new().set(name, value));
+                update.durability(request_template.durability).await.map(drop)
             }
-            OperationKind::Touch => client.touch(NAMESPACE, id).durability(calls.durability).await.map(drop),
+            OperationKind::Touch => {
+                client.touch(BENCH_NAMESPACE, id).durability(request_template.durability).await.map(drop)
+            }
         };
         outcome.map_err(|error| error.to_string())
     }
@@ -109,10 +111,10 @@ impl UnaryGrpcTarget {
     pub(crate) async fn measure_message_sizes(&self) -> Result<(MessageSizes, MessageSizes), CliError> {
         let mut client = SessionServiceClient::new(self.channel.clone());
         let request_failed =
-            |status: tonic::Status| CliError::Failed(format!("a request failed: {}", status.message()));
+            |status: tonic::Status| CliError::Other(format!("a request failed: {}", status.message()));
         let operation = Operation { kind: OperationKind::Read, session_index: 0, sequence_number: 0 };
-        let get = self.template.get_request(operation);
-        let update = self.template.update_request(operation);
+        let get = self.template.build_get_request(operation);
+        let update = self.template.build_update_request(operation);
         let get_bytes = get.encoded_len();
         let update_bytes = update.encoded_len();
         let read = client.get(get).await.map_err(request_failed)?.into_inner();
@@ -128,9 +130,13 @@ impl WorkloadTarget for UnaryGrpcTarget {
     async fn execute(&self, operation: Operation) -> Result<(), String> {
         let mut client = SessionServiceClient::new(self.channel.clone());
         let outcome = match operation.kind {
-            OperationKind::Read => client.get(self.template.get_request(operation)).await.map(drop),
-            OperationKind::Write => client.update(self.template.update_request(operation)).await.map(drop),
-            OperationKind::Touch => client.touch(self.template.touch_request(operation)).await.map(drop),
+            OperationKind::Read => client.get(self.template.build_get_request(operation)).await.map(drop),
+            OperationKind::Write => {
+                client.update(self.template.build_update_request(operation)).await.map(drop)
+            }
+            OperationKind::Touch => {
+                client.touch(self.template.build_touch_request(operation)).await.map(drop)
+            }
         };
         outcome.map_err(|status| status.message().to_owned())
     }

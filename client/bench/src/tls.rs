@@ -45,7 +45,7 @@ pub(crate) fn server_config(ca: &Path, cert: &Path, key: &Path) -> Result<Arc<Se
 pub(crate) async fn connect_channel(state: &ClusterState, address: &str) -> Result<Channel, CliError> {
     let tls = TlsConnector::from(client_config(state)?);
     let target = address.to_owned();
-    let unreachable = |error| CliError::Unreachable(format!("cannot connect to {address}: {error}"));
+    let unreachable = |error| CliError::ClusterUnreachable(format!("cannot connect to {address}: {error}"));
     // The scheme is `http` because the connector below performs the TLS handshake, not tonic.
     Endpoint::from_shared(format!("http://{address}"))
         .map_err(unreachable)?
@@ -85,11 +85,11 @@ fn load_root_store(file: &Path) -> Result<RootCertStore, CliError> {
 }
 
 fn load_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, CliError> {
-    pem::certificates(&read_pem_file(file)?).map_err(|error| invalid_file_error(file, error))
+    pem::parse_certificates(&read_pem_file(file)?).map_err(|error| invalid_file_error(file, error))
 }
 
 fn load_private_key(file: &Path) -> Result<PrivateKeyDer<'static>, CliError> {
-    pem::private_key(&read_pem_file(file)?).map_err(|error| invalid_file_error(file, error))
+    pem::parse_private_key(&read_pem_file(file)?).map_err(|error| invalid_file_error(file, error))
 }
 
 fn read_pem_file(file: &Path) -> Result<String, CliError> {
@@ -97,5 +97,5 @@ fn read_pem_file(file: &Path) -> Result<String, CliError> {
 }
 
 fn invalid_file_error(file: &Path, error: impl std::fmt::Display) -> CliError {
-    CliError::Failed(format!("cannot use {}: {error}", file.display()))
+    CliError::Other(format!("cannot use {}: {error}", file.display()))
 }

@@ -51,7 +51,9 @@ fn main() -> ExitCode {
     let output = Output::new(cli.format());
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return report_error(&output, &CliError::io("cannot start the runtime", error)),
+        Err(error) => {
+            return report_error(&output, &CliError::from_io_error("cannot start the runtime", error));
+        }
     };
     let selector = cli.access.named(&matches).map_err(CliError::Usage);
     let outcome = selector.and_then(|selector| runtime.block_on(run_command(cli, selector, &output)));
@@ -94,8 +96,8 @@ async fn run_command(cli: Cli, selector: Option<Named>, output: &Output) -> Resu
         Command::Principal(args) => commands::principal::run(&resolve_target()?, args, output).await,
         Command::Policy(args) => commands::policy::run(&resolve_target()?, args, output).await,
         Command::Namespace(command) => commands::namespace::run(&resolve_target()?, command, output).await,
-        Command::Backup(args) => backup::backup(&resolve_target()?, args, output).await,
-        Command::Restore(args) => backup::restore(resolve_target, args, output).await,
+        Command::Backup(args) => backup::create_backup(&resolve_target()?, args, output).await,
+        Command::Restore(args) => backup::restore_backups(resolve_target, args, output).await,
         Command::Watch(args) => commands::watch::run(&resolve_target()?, args, output).await,
         Command::Access(command) => commands::access::run(command, output),
         Command::Audit(command) => commands::audit::run(command, output),

@@ -4,20 +4,20 @@ use time::UtcDateTime;
 
 /// Formats a Unix time in milliseconds as RFC 3339, such as "2026-11-21T21:03:05.017Z".
 pub(crate) fn format_rfc3339(unix_ms: u64) -> String {
-    let ((year, month, day), (hour, minute, second)) = date_and_time(unix_ms);
+    let ((year, month, day), (hour, minute, second)) = to_utc_date_and_time(unix_ms);
     let ms = unix_ms % 1_000;
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
 }
 
 /// Formats a Unix time in milliseconds for display, such as "2026-11-21 21:03:05 UTC".
 pub(crate) fn format_datetime(unix_ms: u64) -> String {
-    let ((year, month, day), (hour, minute, second)) = date_and_time(unix_ms);
+    let ((year, month, day), (hour, minute, second)) = to_utc_date_and_time(unix_ms);
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
 }
 
 /// Formats a Unix time in milliseconds for use in a file name, such as "20261121T210305Z".
 pub(crate) fn format_file_timestamp(unix_ms: u64) -> String {
-    let ((year, month, day), (hour, minute, second)) = date_and_time(unix_ms);
+    let ((year, month, day), (hour, minute, second)) = to_utc_date_and_time(unix_ms);
     format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
 }
 
@@ -25,13 +25,16 @@ pub(crate) fn format_file_timestamp(unix_ms: u64) -> String {
 ///
 /// Uses the largest unit that gives a value of at least 2. Days and hours are followed by the remainder in
 /// the next smaller unit.
-pub(crate) fn human_duration(ms: u64) -> String {
-    const UNITS: [(&str, u64); 5] =
+pub(crate) fn format_duration_ms(ms: u64) -> String {
+    const UNIT_LENGTHS_MS: [(&str, u64); 5] =
         [("days", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1_000), ("ms", 1)];
-    let largest = UNITS.iter().position(|(_, unit_ms)| ms >= 2 * unit_ms).unwrap_or(UNITS.len() - 1);
-    let (unit, unit_ms) = UNITS[largest];
+    let largest = UNIT_LENGTHS_MS
+        .iter()
+        .position(|(_, unit_ms)| ms >= 2 * unit_ms)
+        .unwrap_or(UNIT_LENGTHS_MS.len() - 1);
+    let (unit, unit_ms) = UNIT_LENGTHS_MS[largest];
     let whole = format!("{} {unit}", ms / unit_ms);
-    match UNITS[largest..] {
+    match UNIT_LENGTHS_MS[largest..] {
         [("days" | "h", _), (next, next_ms), ..] if ms % unit_ms >= next_ms => {
             format!("{whole} {} {next}", ms % unit_ms / next_ms)
         }
@@ -43,14 +46,14 @@ pub(crate) fn human_duration(ms: u64) -> String {
 pub(crate) fn format_relative_time(at_ms: u64, now_ms: u64) -> String {
     match at_ms.abs_diff(now_ms) {
         0..1_000 => "now".to_owned(),
-        distance_ms if at_ms > now_ms => format!("in {}", human_duration(distance_ms)),
-        distance_ms => format!("{} ago", human_duration(distance_ms)),
+        distance_ms if at_ms > now_ms => format!("in {}", format_duration_ms(distance_ms)),
+        distance_ms => format!("{} ago", format_duration_ms(distance_ms)),
     }
 }
 
 /// Converts a Unix time in milliseconds to `((year, month, day), (hour, minute, second))` in UTC. A time
 /// beyond the calendar's range is clamped to the latest supported time.
-fn date_and_time(unix_ms: u64) -> ((i32, u8, u8), (u8, u8, u8)) {
+fn to_utc_date_and_time(unix_ms: u64) -> ((i32, u8, u8), (u8, u8, u8)) {
     let seconds = i64::try_from(unix_ms / 1_000).ok();
     let utc = seconds
         .and_then(|seconds| UtcDateTime::from_unix_timestamp(seconds).ok())
@@ -87,7 +90,7 @@ mod tests {
             (270_000_000, "3 days 3 h"),
         ];
         for (ms, expected) in cases {
-            assert_eq!(human_duration(ms), expected);
+            assert_eq!(format_duration_ms(ms), expected);
         }
         assert_eq!(format_relative_time(2_000_000, 200_000), "in 30 min");
         assert_eq!(format_relative_time(200_000, 2_000_000), "30 min ago");

@@ -1,9 +1,9 @@
 //! The read cache's size and age limits.
 
-use crate::config::{ConfigError, check_field};
+use crate::config::{ConfigError, ensure_field_valid};
 
-const AGE_MS_MAX: u32 = 60_000;
-const ENTRIES_MAX: usize = 1 << 20;
+const ENTRY_AGE_MS_MAX: u32 = 60_000;
+const CACHE_ENTRIES_MAX: usize = 1 << 20;
 
 /// Settings for the client-side read cache, which is off by default. Enable it with
 /// [`ClientConfig::read_cache`](crate::ClientConfig::read_cache).
@@ -49,10 +49,10 @@ impl ReadCacheConfig {
     }
 
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        let age_ok = (1..=AGE_MS_MAX).contains(&self.age_max_ms);
-        check_field("read_cache.age_max_ms", age_ok, "must be 1 to 60000")?;
-        let entries_ok = (1..=ENTRIES_MAX).contains(&self.entries_max);
-        check_field("read_cache.entries_max", entries_ok, "must be 1 to 1048576")?;
-        check_field("read_cache.bytes_max", self.bytes_max > 0, "must be at least 1")
+        let age_ok = (1..=ENTRY_AGE_MS_MAX).contains(&self.age_max_ms);
+        ensure_field_valid("read_cache.age_max_ms", age_ok, "must be 1 to 60000")?;
+        let entries_ok = (1..=CACHE_ENTRIES_MAX).contains(&self.entries_max);
+        ensure_field_valid("read_cache.entries_max", entries_ok, "must be 1 to 1048576")?;
+        ensure_field_valid("read_cache.bytes_max", self.bytes_max > 0, "must be at least 1")
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{CacheKey, FeedKey};
+use super::{CacheKey, FeedSessionKey};
 use crate::model::{Read, Session};
 
 /// The approximate memory that an entry uses in addition to the session's content, in bytes.
@@ -14,10 +14,10 @@ const ENTRY_OVERHEAD_BYTES: usize = 512;
 
 pub(super) struct CacheEntry {
     /// The hash of the session ID that the cached read was requested with.
-    pub(super) id_hash: [u8; blake3::OUT_LEN],
-    pub(super) read: Read,
+    pub(super) session_id_hash: [u8; blake3::OUT_LEN],
+    pub(super) read_result: Read,
     /// The causal token that was sent with the cached read's request. Empty if the request had none.
-    pub(super) request_token: Bytes,
+    pub(super) request_causal_token: Bytes,
     pub(super) expires_at: Instant,
 }
 
@@ -28,91 +28,94 @@ pub(super) struct CacheEntries {
     bytes_max: usize,
     /// The cached sessions. A session has at most one entry, even if a rotation gave it several IDs. Each
     /// value is (insertion sequence number, size in bytes, entry).
-    by_session: HashMap<SessionHash, (u64, usize, CacheEntry)>,
+    entries_by_session: HashMap<SessionHash, (u64, usize, CacheEntry)>,
     /// The cached sessions by insertion sequence number, so that the oldest can be evicted first.
-    by_insertion_order: BTreeMap<u64, SessionHash>,
+    sessions_by_insertion_order: BTreeMap<u64, SessionHash>,
     /// The cached sessions by the key that identifies them in change feed events.
-    by_feed_key: HashMap<FeedKey, SessionHash>,
-    next_sequence: u64,
+    sessions_by_feed_key: HashMap<FeedSessionKey, SessionHash>,
+    next_insertion_sequence: u64,
     total_bytes: usize,
 }
 
 impl CacheEntries {
     pub(super) fn new(entries_max: usize, bytes_max: usize) -> Self {
-        let by_session = HashMap::new();
-        let by_insertion_order = BTreeMap::new();
-        let by_feed_key = HashMap::new();
+        let entries_by_session = HashMap::new();
+        let sessions_by_insertion_order = BTreeMap::new();
+        let sessions_by_feed_key = HashMap::new();
         Self {
             entries_max,
             bytes_max,
-            by_session,
-            by_insertion_order,
-            by_feed_key,
-            next_sequence: 0,
+            entries_by_session,
+            sessions_by_insertion_order,
+            sessions_by_feed_key,
+            next_insertion_sequence: 0,
             total_bytes: 0,
         }
     }
 
     pub(super) fn get(&mut self, key: &CacheKey, token: &[u8], now: Instant) -> Option<Read> {
-        let (_, _, entry) = self.by_session.get(&key.session_hash)?;
+        let (_, _, entry) = self.entries_by_session.get(&key.original_id_hash)?;
         // Another ID of the same session may have been rotated away or forged, so only a node can accept it.
-        if entry.id_hash != key.id_hash {
+        if entry.session_id_hash != key.presented_id_hash {
             return None;
         }
         if entry.expires_at <= now {
-            self.remove(&key.session_hash);
+            self.remove(&key.original_id_hash);
             return None;
         }
         // Causal tokens are opaque to the client, so the entry is known to cover only the tokens that its
         // read sent or returned.
-        let covered =
-            token.is_empty() || token == entry.request_token || token == entry.read.token.as_bytes();
-        covered.then(|| entry.read.clone())
+        let covered = token.is_empty()
+            || token == entry.request_causal_token
+            || token == entry.read_result.token.as_bytes();
+        covered.then(|| entry.read_result.clone())
     }
 
     pub(super) fn put(&mut self, session: SessionHash, entry: CacheEntry) {
         self.remove(&session);
-        let bytes =
-            ENTRY_OVERHEAD_BYTES + entry.request_token.len() + content_size_bytes(&entry.read.session);
+        let bytes = ENTRY_OVERHEAD_BYTES
+            + entry.request_causal_token.len()
+            + content_size_bytes(&entry.read_result.session);
         if bytes > self.bytes_max {
             return;
         }
-        self.by_insertion_order.insert(self.next_sequence, session);
-        self.by_feed_key.insert(entry.read.session.feed_key, session);
-        self.by_session.insert(session, (self.next_sequence, bytes, entry));
+        self.sessions_by_insertion_order.insert(self.next_insertion_sequence, session);
+        self.sessions_by_feed_key.insert(entry.read_result.session.feed_key, session);
+        self.entries_by_session.insert(session, (self.next_insertion_sequence, bytes, entry));
         self.total_bytes += bytes;
-        self.next_sequence += 1;
-        while self.total_bytes > self.bytes_max || self.by_session.len() > self.entries_max {
-            let Some((_, oldest)) = self.by_insertion_order.first_key_value() else { return };
+        self.next_insertion_sequence += 1;
+        while self.total_bytes > self.bytes_max || self.entries_by_session.len() > self.entries_max {
+            let Some((_, oldest)) = self.sessions_by_insertion_order.first_key_value() else { return };
             let oldest = *oldest;
             self.remove(&oldest);
         }
     }
 
-    pub(super) fn remove_by_feed_key(&mut self, feed_key: &FeedKey) {
-        if let Some(session) = self.by_feed_key.get(feed_key).copied() {
+    pub(super) fn remove_by_feed_key(&mut self, feed_key: &FeedSessionKey) {
+        if let Some(session) = self.sessions_by_feed_key.get(feed_key).copied() {
             self.remove(&session);
         }
     }
 
     /// Removes all sessions of a principal.
     pub(super) fn remove_by_principal(&mut self, principal: &str) {
-        let has_principal =
-            |(_, _, entry): &&(u64, usize, CacheEntry)| entry.read.session.principal() == Some(principal);
-        let sessions: Vec<FeedKey> = self
-            .by_session
+        let has_principal = |(_, _, entry): &&(u64, usize, CacheEntry)| {
+            entry.read_result.session.principal() == Some(principal)
+        };
+        let sessions: Vec<FeedSessionKey> = self
+            .entries_by_session
             .values()
             .filter(has_principal)
-            .map(|(_, _, entry)| entry.read.session.feed_key)
+            .map(|(_, _, entry)| entry.read_result.session.feed_key)
             .collect();
         sessions.iter().for_each(|feed_key| self.remove_by_feed_key(feed_key));
     }
 
     /// Removes a session's entry, even if the entry was cached under another ID of the same session.
     pub(super) fn remove(&mut self, session: &SessionHash) {
-        if let Some((age, bytes, entry)) = self.by_session.remove(session) {
-            self.by_insertion_order.remove(&age);
-            self.by_feed_key.remove(&entry.read.session.feed_key);
+        if let Some((sequence, bytes, entry)) = self.entries_by_session.remove(session) {
+            self.sessions_by_insertion_order.remove(&sequence);
+            self.sessions_by_feed_key.remove(&entry.read_result.session.feed_key);
             self.total_bytes -= bytes;
         }
     }
@@ -144,7 +147,7 @@ mod tests {
     fn sample_entry(number: usize, content_bytes: usize) -> CacheEntry {
         let mut session = Session::default();
         session.attributes.insert("a".to_owned(), "x".repeat(content_bytes).into());
-        let read = Read {
+        let read_result = Read {
             session,
             token: CausalToken::from_bytes("came"),
             replica_id: 1,
@@ -152,9 +155,9 @@ mod tests {
             revocations_staleness_ms: BTreeMap::new(),
         };
         CacheEntry {
-            id_hash: cache_key(number).id_hash,
-            read,
-            request_token: "shown".into(),
+            session_id_hash: cache_key(number).presented_id_hash,
+            read_result,
+            request_causal_token: "shown".into(),
             expires_at: runtime::now() + Duration::from_secs(1),
         }
     }
@@ -162,18 +165,18 @@ mod tests {
     #[test]
     fn serves_entry_until_it_expires() {
         let mut entries = CacheEntries::new(10, 10_000);
-        entries.put(cache_key(1).session_hash, sample_entry(1, 1));
+        entries.put(cache_key(1).original_id_hash, sample_entry(1, 1));
         let now = runtime::now();
         assert!(entries.get(&cache_key(1), b"", now).is_some());
         assert!(entries.get(&cache_key(1), b"", now + Duration::from_secs(2)).is_none());
         assert!(entries.get(&cache_key(1), b"", now).is_none(), "gone for good");
-        assert_eq!((entries.total_bytes, entries.by_insertion_order.len()), (0, 0));
+        assert_eq!((entries.total_bytes, entries.sessions_by_insertion_order.len()), (0, 0));
     }
 
     #[test]
     fn serves_entry_only_for_causal_tokens_it_covers() {
         let mut entries = CacheEntries::new(10, 10_000);
-        entries.put(cache_key(1).session_hash, sample_entry(1, 1));
+        entries.put(cache_key(1).original_id_hash, sample_entry(1, 1));
         let served = |entries: &mut CacheEntries, token: &[u8]| {
             entries.get(&cache_key(1), token, runtime::now()).is_some()
         };
@@ -186,35 +189,35 @@ mod tests {
         let first = CacheKey::new("shop", "1");
         let rotated = CacheKey::new("shop", "1~secret");
         let mut entries = CacheEntries::new(10, 10_000);
-        let rotated_entry = CacheEntry { id_hash: rotated.id_hash, ..sample_entry(1, 1) };
-        entries.put(rotated.session_hash, rotated_entry);
+        let rotated_entry = CacheEntry { session_id_hash: rotated.presented_id_hash, ..sample_entry(1, 1) };
+        entries.put(rotated.original_id_hash, rotated_entry);
         assert!(entries.get(&first, b"", runtime::now()).is_none());
         assert!(entries.get(&rotated, b"", runtime::now()).is_some());
-        entries.remove(&first.session_hash);
+        entries.remove(&first.original_id_hash);
         assert!(entries.get(&rotated, b"", runtime::now()).is_none());
     }
 
     #[test]
     fn evicts_oldest_entries_when_full() {
         let mut entries = CacheEntries::new(3, 1 << 20);
-        (0..5).for_each(|number| entries.put(cache_key(number).session_hash, sample_entry(number, 1)));
+        (0..5).for_each(|number| entries.put(cache_key(number).original_id_hash, sample_entry(number, 1)));
         let remaining: Vec<usize> =
             (0..5).filter(|number| entries.get(&cache_key(*number), b"", runtime::now()).is_some()).collect();
         assert_eq!(remaining, [2, 3, 4]);
 
         let mut entries = CacheEntries::new(100, 3 * (ENTRY_OVERHEAD_BYTES + 100));
-        (0..5).for_each(|number| entries.put(cache_key(number).session_hash, sample_entry(number, 80)));
-        assert_eq!(entries.by_session.len(), 3);
-        entries.put(cache_key(9).session_hash, sample_entry(9, 5_000));
-        assert_eq!(entries.by_session.len(), 3, "what is larger than all room is not kept");
+        (0..5).for_each(|number| entries.put(cache_key(number).original_id_hash, sample_entry(number, 80)));
+        assert_eq!(entries.entries_by_session.len(), 3);
+        entries.put(cache_key(9).original_id_hash, sample_entry(9, 5_000));
+        assert_eq!(entries.entries_by_session.len(), 3, "what is larger than all room is not kept");
     }
 
     #[test]
     fn replacing_entry_counts_its_size_once() {
         let mut entries = CacheEntries::new(10, 10_000);
-        (0..50).for_each(|_| entries.put(cache_key(1).session_hash, sample_entry(1, 100)));
-        assert_eq!(entries.by_session.len(), 1);
-        entries.remove(&cache_key(1).session_hash);
-        assert_eq!((entries.total_bytes, entries.by_insertion_order.len()), (0, 0));
+        (0..50).for_each(|_| entries.put(cache_key(1).original_id_hash, sample_entry(1, 100)));
+        assert_eq!(entries.entries_by_session.len(), 1);
+        entries.remove(&cache_key(1).original_id_hash);
+        assert_eq!((entries.total_bytes, entries.sessions_by_insertion_order.len()), (0, 0));
     }
 }

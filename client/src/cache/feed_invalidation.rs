@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use super::ReadCache;
 use crate::client::Client;
-use crate::config::check_field;
+use crate::config::ensure_field_valid;
 use crate::error::Error;
 use crate::runtime;
 use crate::watch::{Watch, WatchEvent, WatchKind};
@@ -31,18 +31,23 @@ impl Client {
     /// Returns [`Error::Config`] if [`ClientConfig::read_cache`](crate::ClientConfig::read_cache) is not set.
     /// Otherwise fails like [`Client::watch`].
     pub async fn follow_cache(&self, namespace: &str) -> Result<CacheFollow, Error> {
-        check_field("read_cache", self.cache().is_some(), "must be set to use follow_cache")?;
+        ensure_field_valid("read_cache", self.read_cache().is_some(), "must be set to use follow_cache")?;
         let watch = self.watch(namespace).await?;
         // Clear the cache only after subscribing, so that no change falls between a cached read and the start
         // of the feed.
-        self.cache().into_iter().for_each(ReadCache::invalidate_all);
+        self.read_cache().into_iter().for_each(ReadCache::invalidate_all);
         let (shutdown_tx, shutdown_rx) = oneshot::channel();
-        runtime::spawn(follow_feed_until_shutdown(shutdown_rx, self.clone(), namespace.to_owned(), watch));
+        runtime::spawn(invalidate_from_feed_until_shutdown(
+            shutdown_rx,
+            self.clone(),
+            namespace.to_owned(),
+            watch,
+        ));
         Ok(CacheFollow { _shutdown_tx: shutdown_tx })
     }
 }
 
-async fn follow_feed_until_shutdown(
+async fn invalidate_from_feed_until_shutdown(
     shutdown_rx: oneshot::Receiver<()>,
     client: Client,
     namespace: String,
@@ -50,12 +55,12 @@ async fn follow_feed_until_shutdown(
 ) {
     tokio::select! {
         _ = shutdown_rx => {}
-        () = follow_feed(&client, &namespace, watch) => {}
+        () = invalidate_from_feed(&client, &namespace, watch) => {}
     }
 }
 
-async fn follow_feed(client: &Client, namespace: &str, mut watch: Watch) {
-    let Some(cache) = client.cache() else { return };
+async fn invalidate_from_feed(client: &Client, namespace: &str, mut watch: Watch) {
+    let Some(cache) = client.read_cache() else { return };
     loop {
         while let Some(Ok(events)) = watch.next().await {
             events.iter().for_each(|event| invalidate_for_event(cache, event));

@@ -1,6 +1,6 @@
 //! The key of a read cache entry.
 
-use crate::routing::original_id;
+use crate::routing::original_session_id;
 
 const NAMESPACE_SEPARATOR: &[u8] = &[0];
 
@@ -10,9 +10,9 @@ const NAMESPACE_SEPARATOR: &[u8] = &[0];
 pub(crate) struct CacheKey {
     /// The hash of the namespace and the ID that the session was created with. Rotating the session's ID does
     /// not change this hash.
-    pub(super) session_hash: [u8; blake3::OUT_LEN],
+    pub(super) original_id_hash: [u8; blake3::OUT_LEN],
     /// The hash of the namespace and the full session ID that the caller presented.
-    pub(super) id_hash: [u8; blake3::OUT_LEN],
+    pub(super) presented_id_hash: [u8; blake3::OUT_LEN],
 }
 
 impl CacheKey {
@@ -22,11 +22,11 @@ impl CacheKey {
             hasher.update(namespace.as_bytes()).update(NAMESPACE_SEPARATOR).update(id.as_bytes());
             *hasher.finalize().as_bytes()
         };
-        Self { session_hash: hash(original_id(id)), id_hash: hash(id) }
+        Self { original_id_hash: hash(original_session_id(id)), presented_id_hash: hash(id) }
     }
 
     /// Returns the index of this session's counter among the read cache's write counters.
-    pub(super) fn stripe(&self) -> usize {
-        self.session_hash[0].into()
+    pub(super) fn write_counter_index(&self) -> usize {
+        self.original_id_hash[0].into()
     }
 }

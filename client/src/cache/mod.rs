@@ -24,11 +24,11 @@ use invalidation_log::InvalidationLog;
 pub(crate) use key::CacheKey;
 
 /// The 16-byte hash that identifies a session in change feed events, in place of its secret ID.
-type FeedKey = [u8; 16];
+type FeedSessionKey = [u8; 16];
 
 /// The number of write counters in the read cache. Each session hashes to one counter, which reveals whether
 /// a write overlapped a read of that session.
-const STRIPE_COUNT: usize = 256;
+const WRITE_COUNTER_STRIPES: usize = 256;
 
 /// Caches one client's session reads until they expire or are invalidated.
 pub(crate) struct ReadCache {
@@ -40,20 +40,20 @@ struct CacheState {
     entries: CacheEntries,
     /// Counters that detect a write during a read. Each session hashes to one counter, which is incremented
     /// when this client starts or finishes a write to that session.
-    write_counters: [u64; STRIPE_COUNT],
+    write_counters: [u64; WRITE_COUNTER_STRIPES],
     /// The sessions that the change feed invalidated most recently.
-    invalidations: InvalidationLog,
+    feed_invalidations: InvalidationLog,
 }
 
 /// The cache's state at the start of a read, used to decide whether the read's result may be cached.
 pub(crate) struct PendingRead {
-    key: CacheKey,
+    cache_key: CacheKey,
     sent_at: Instant,
     /// The value of the session's write counter at the start of the read. If the counter has changed since, a
     /// write may have overlapped the read and made its result stale.
-    write_counter: u64,
+    write_counter_at_start: u64,
     /// The number of sessions that change feed events had invalidated when the read started.
-    invalidation_count: u64,
+    invalidation_count_at_start: u64,
 }
 
 impl ReadCache {
@@ -63,8 +63,8 @@ impl ReadCache {
             config,
             state: Mutex::new(CacheState {
                 entries,
-                write_counters: [0; STRIPE_COUNT],
-                invalidations: InvalidationLog::default(),
+                write_counters: [0; WRITE_COUNTER_STRIPES],
+                feed_invalidations: InvalidationLog::default(),
             }),
         }
     }
@@ -77,12 +77,20 @@ impl ReadCache {
 
     /// Records the start of a read. Call this before sending the request, because the cache entry's age is
     /// measured from this call.
-    pub(crate) fn begin_read(&self, key: CacheKey) -> PendingRead {
-        let (write_counter, invalidation_count) = {
+    pub(crate) fn begin_read(&self, cache_key: CacheKey) -> PendingRead {
+        let (write_counter_at_start, invalidation_count_at_start) = {
             let state = self.state.lock();
-            (state.write_counters[key.stripe()], state.invalidations.total_count())
+            (
+                state.write_counters[cache_key.write_counter_index()],
+                state.feed_invalidations.total_invalidations(),
+            )
         };
-        PendingRead { key, sent_at: runtime::now(), write_counter, invalidation_count }
+        PendingRead {
+            cache_key,
+            sent_at: runtime::now(),
+            write_counter_at_start,
+            invalidation_count_at_start,
+        }
     }
 
     /// Caches the result of a read, unless a write or an invalidation overlapped the read. The entry lasts
@@ -91,41 +99,44 @@ impl ReadCache {
     pub(crate) fn finish_read(
         &self,
         pending: PendingRead,
-        request_token: Bytes,
+        request_causal_token: Bytes,
         read: &Read,
         clock: &ClusterClock,
     ) {
         let session_ttl_ms = read.session.expires_at_ms.saturating_sub(clock.time_at_ms(pending.sent_at));
         let ttl = Duration::from_millis(session_ttl_ms.min(self.config.age_max_ms.into()));
         let entry = CacheEntry {
-            id_hash: pending.key.id_hash,
-            read: read.clone(),
-            request_token,
+            session_id_hash: pending.cache_key.presented_id_hash,
+            read_result: read.clone(),
+            request_causal_token,
             expires_at: pending.sent_at + ttl,
         };
         let mut state = self.state.lock();
         // A response can arrive after the write or feed event that made it stale. Caching it then would undo
         // the invalidation.
-        let was_invalidated =
-            state.invalidations.may_contain_since(pending.invalidation_count, &read.session.feed_key);
-        if state.write_counters[pending.key.stripe()] == pending.write_counter && !was_invalidated {
-            state.entries.put(pending.key.session_hash, entry);
+        let was_invalidated = state
+            .feed_invalidations
+            .may_have_invalidated_since(pending.invalidation_count_at_start, &read.session.feed_key);
+        if state.write_counters[pending.cache_key.write_counter_index()] == pending.write_counter_at_start
+            && !was_invalidated
+        {
+            state.entries.put(pending.cache_key.original_id_hash, entry);
         }
     }
 
     /// Evicts a session, and prevents reads in flight from caching it again.
-    pub(crate) fn invalidate(&self, key: &CacheKey) {
+    pub(crate) fn invalidate_session(&self, key: &CacheKey) {
         let mut state = self.state.lock();
-        let write_counter = &mut state.write_counters[key.stripe()];
+        let write_counter = &mut state.write_counters[key.write_counter_index()];
         *write_counter = write_counter.wrapping_add(1);
-        state.entries.remove(&key.session_hash);
+        state.entries.remove(&key.original_id_hash);
     }
 
     /// Evicts a session that the change feed reports as changed, and prevents reads in flight from caching it
     /// again.
-    fn invalidate_by_feed_key(&self, feed_key: FeedKey) {
+    fn invalidate_by_feed_key(&self, feed_key: FeedSessionKey) {
         let mut state = self.state.lock();
-        state.invalidations.push(feed_key);
+        state.feed_invalidations.push(feed_key);
         state.entries.remove_by_feed_key(&feed_key);
     }
 
@@ -140,9 +151,9 @@ impl ReadCache {
 
     /// Invalidates a session now, and again when the returned guard is dropped after the write. The cache
     /// therefore never serves a read that started before the write ended, even if the write failed.
-    pub(crate) fn begin_write(&self, key: CacheKey) -> CacheWriteGuard<'_> {
-        self.invalidate(&key);
-        CacheWriteGuard { cache: self, key }
+    pub(crate) fn begin_write(&self, cache_key: CacheKey) -> CacheWriteGuard<'_> {
+        self.invalidate_session(&cache_key);
+        CacheWriteGuard { cache: self, cache_key }
     }
 
     /// Clears the cache now, and again when the returned guard is dropped. Used for logouts by principal or
@@ -179,12 +190,12 @@ impl Drop for CacheLogoutGuard<'_> {
 /// A guard that is held while this client writes a session. Dropping it invalidates that session.
 pub(crate) struct CacheWriteGuard<'c> {
     cache: &'c ReadCache,
-    key: CacheKey,
+    cache_key: CacheKey,
 }
 
 impl Drop for CacheWriteGuard<'_> {
     fn drop(&mut self) {
-        self.cache.invalidate(&self.key);
+        self.cache.invalidate_session(&self.cache_key);
     }
 }
 

@@ -9,7 +9,7 @@ use sojourn_proto::session::v1::{BatchGetRequest, BatchGetResult};
 
 use super::builder_macros::{read_settings, send_by_await};
 use super::get::read_from_response;
-use super::unexpected_response;
+use super::unexpected_response_error;
 use crate::client::Client;
 use crate::error::{Error, from_wire};
 use crate::model::{Read, SessionId};
@@ -37,14 +37,14 @@ impl<'c> BatchGetCall<'c> {
     async fn send(self) -> Result<Vec<Result<Read, Error>>, Error> {
         let settings = self.prepare();
         let id_count = self.request.session_ids.len();
-        let wanted = self.selected_attributes();
+        let attributes = self.selected_attributes();
         match self.client.send_request(RouteTarget::AnyNode, Call::BatchGet(self.request), settings).await? {
             Reply::BatchGet(response) if response.results.len() == id_count => Ok(response
                 .results
                 .into_iter()
-                .map(|result| read_from_batch_result(result, &wanted))
+                .map(|result| read_from_batch_result(result, &attributes))
                 .collect()),
-            _ => unexpected_response("BatchGet"),
+            _ => unexpected_response_error("BatchGet"),
         }
     }
 }

@@ -123,7 +123,7 @@ macro_rules! read_settings {
             }
 
             fn prepare(&self) -> $crate::client::RequestSettings {
-                self.client.prepare_read(self.timeout_ms, self.request.options.as_ref())
+                self.client.settings_for_read(self.timeout_ms, self.request.options.as_ref())
             }
         }
     };

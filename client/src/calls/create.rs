@@ -7,7 +7,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{CreateRequest, CreateResponse};
 
 use super::builder_macros::{send_by_await, write_settings};
-use super::unexpected_response;
+use super::unexpected_response_error;
 use crate::client::Client;
 use crate::error::{Details, Error};
 use crate::model::{CausalToken, Changes, Created, Session, SessionId};
@@ -68,15 +68,15 @@ impl<'c> CreateCall<'c> {
 
     async fn send(mut self) -> Result<Created, Error> {
         let settings = self.prepare();
-        let place = match self.request.adopted_session_id.as_str() {
+        let target = match self.request.adopted_session_id.as_str() {
             "" => RouteTarget::AnyNode,
             id => RouteTarget::for_session(&self.request.namespace, id),
         };
         loop {
             let request = self.request.clone();
-            match self.client.send_request(place, Call::Create(request), settings).await {
+            match self.client.send_request(target, Call::Create(request), settings).await {
                 Ok(Reply::Create(response)) => return created_from_response(response),
-                Ok(_) => return unexpected_response("Create"),
+                Ok(_) => return unexpected_response_error("Create"),
                 // Nodes of the first release ignore `clamp_timeouts`, but their error states the allowed
                 // range. Clamp here and retry.
                 Err(Error::InvalidArgument(rejection)) if self.request.clamp_timeouts => {

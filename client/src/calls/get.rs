@@ -7,7 +7,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{Consistency, GetRequest, GetResponse};
 
 use super::builder_macros::{read_settings, send_by_await};
-use super::unexpected_response;
+use super::unexpected_response_error;
 use crate::cache::CacheKey;
 use crate::client::Client;
 use crate::error::Error;
@@ -42,7 +42,7 @@ impl<'c> GetCall<'c> {
 
     /// Serves the read from the cache if possible, and otherwise from a node.
     async fn send(self) -> Result<Read, Error> {
-        let Some(cache) = self.client.cache() else { return self.read_from_node().await };
+        let Some(cache) = self.client.read_cache() else { return self.read_from_node().await };
         let key = CacheKey::new(&self.request.namespace, &self.request.session_id);
         let options = self.request.options.as_ref();
         let request_token = options.map(|options| options.causal_token.clone()).unwrap_or_default();
@@ -70,7 +70,7 @@ impl<'c> GetCall<'c> {
         let outcome = self.read_from_node().await;
         match &outcome {
             Ok(read) => cache.finish_read(pending, request_token, read, clock),
-            Err(error) if error.is_gone() => cache.invalidate(&key),
+            Err(error) if error.is_gone() => cache.invalidate_session(&key),
             Err(_) => {}
         }
         outcome
@@ -78,15 +78,15 @@ impl<'c> GetCall<'c> {
 
     async fn read_from_node(self) -> Result<Read, Error> {
         let settings = self.prepare();
-        let place = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
+        let target = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
         let sent_at = runtime::now();
-        let wanted = self.selected_attributes();
-        match self.client.send_request(place, Call::Get(self.request), settings).await? {
+        let attributes = self.selected_attributes();
+        match self.client.send_request(target, Call::Get(self.request), settings).await? {
             Reply::Get(response) => {
-                self.client.cluster_clock().sync(response.answered_at_ms, sent_at);
-                read_from_response(response, &wanted)
+                self.client.cluster_clock().sync_to_node_time(response.answered_at_ms, sent_at);
+                read_from_response(response, &attributes)
             }
-            _ => unexpected_response("Get"),
+            _ => unexpected_response_error("Get"),
         }
     }
 }

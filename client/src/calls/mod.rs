@@ -30,6 +30,6 @@ pub use update::UpdateCall;
 
 use crate::error::Error;
 
-fn unexpected_response<T>(request_name: &str) -> Result<T, Error> {
+fn unexpected_response_error<T>(request_name: &str) -> Result<T, Error> {
     Err(Error::protocol(format!("wrong response type for a {request_name} request")))
 }

@@ -9,7 +9,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 
 use super::builder_macros::{send_by_await, timeout_setting};
 use super::region_wait::receipt_settings;
-use super::unexpected_response;
+use super::unexpected_response_error;
 use crate::client::Client;
 use crate::directory::DirectoryRpcClient;
 use crate::error::Error;
@@ -38,10 +38,10 @@ impl<'c> ReceiptCall<'c> {
 
     async fn send(self) -> Result<Receipt, Error> {
         let settings = self.client.request_settings(self.timeout_ms, self.request.wait.is_some());
-        let place = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
-        match self.client.send_request(place, Call::Receipt(self.request), settings).await? {
+        let target = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
+        match self.client.send_request(target, Call::Receipt(self.request), settings).await? {
             Reply::Receipt(response) => Ok(Receipt::from_wire(response.receipt)),
-            _ => unexpected_response("Receipt"),
+            _ => unexpected_response_error("Receipt"),
         }
     }
 }

@@ -8,7 +8,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 
 use super::builder_macros::{send_by_await, write_settings};
 use super::region_wait::receipt_settings;
-use super::unexpected_response;
+use super::unexpected_response_error;
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::{CausalToken, Receipt, Revoked, SessionId};
@@ -39,9 +39,9 @@ impl<'c> RevokeCall<'c> {
 
     async fn send(mut self) -> Result<Revoked, Error> {
         let settings = self.prepare().with_region_wait(self.request.wait.is_some());
-        let _writing = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
-        let place = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
-        match self.client.send_request(place, Call::Revoke(self.request), settings).await? {
+        let _cache_guard = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
+        let target = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
+        match self.client.send_request(target, Call::Revoke(self.request), settings).await? {
             Reply::Revoke(response) => Ok(Revoked {
                 revoked_at_ms: response.revoked_at_ms,
                 reason: response.reason,
@@ -49,7 +49,7 @@ impl<'c> RevokeCall<'c> {
                 replica_id: response.replica_id,
                 receipt: Receipt::from_wire(response.receipt),
             }),
-            _ => unexpected_response("Revoke"),
+            _ => unexpected_response_error("Revoke"),
         }
     }
 }

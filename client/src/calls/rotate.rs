@@ -7,7 +7,7 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
 use super::builder_macros::{send_by_await, write_settings};
-use super::unexpected_response;
+use super::unexpected_response_error;
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::{CausalToken, Changes, Rotated, Session, SessionId};
@@ -63,16 +63,16 @@ impl<'c> RotateCall<'c> {
 
     async fn send(mut self) -> Result<Rotated, Error> {
         let settings = self.prepare();
-        let _writing = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
-        let place = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
-        match self.client.send_request(place, Call::Rotate(self.request), settings).await? {
+        let _cache_guard = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
+        let target = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
+        match self.client.send_request(target, Call::Rotate(self.request), settings).await? {
             Reply::Rotate(response) => Ok(Rotated {
                 id: response.session_id.into(),
                 session: response.session.map(Session::from_wire),
                 token: CausalToken::from_bytes(response.causal_token),
                 replica_id: response.replica_id,
             }),
-            _ => unexpected_response("Rotate"),
+            _ => unexpected_response_error("Rotate"),
         }
     }
 }

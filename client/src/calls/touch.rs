@@ -7,7 +7,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{TouchRequest, TouchResponse};
 
 use super::builder_macros::{send_by_await, write_settings};
-use super::unexpected_response;
+use super::unexpected_response_error;
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::{CausalToken, SessionId, Touched};
@@ -40,7 +40,7 @@ impl<'c> TouchCall<'c> {
     }
 
     async fn send(self) -> Result<Touched, Error> {
-        let response = self.send_raw().await?;
+        let response = self.send_for_wire_response().await?;
         Ok(Touched {
             expires_at_ms: response.expires_at_ms,
             token: CausalToken::from_bytes(response.causal_token),
@@ -49,13 +49,13 @@ impl<'c> TouchCall<'c> {
     }
 
     /// Sends the request and returns the node's protobuf response.
-    pub(crate) async fn send_raw(mut self) -> Result<TouchResponse, Error> {
+    pub(crate) async fn send_for_wire_response(mut self) -> Result<TouchResponse, Error> {
         let settings = self.prepare();
-        let _writing = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
-        let place = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
-        match self.client.send_request(place, Call::Touch(self.request), settings).await? {
+        let _cache_guard = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
+        let target = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
+        match self.client.send_request(target, Call::Touch(self.request), settings).await? {
             Reply::Touch(response) => Ok(response),
-            _ => unexpected_response("Touch"),
+            _ => unexpected_response_error("Touch"),
         }
     }
 }

@@ -7,7 +7,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{Expectation, UpdateRequest, UpdateResponse};
 
 use super::builder_macros::{send_by_await, write_settings};
-use super::unexpected_response;
+use super::unexpected_response_error;
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::{CausalToken, Changes, Session, SessionId, Updated, Value};
@@ -88,7 +88,7 @@ impl<'c> UpdateCall<'c> {
     }
 
     async fn send(self) -> Result<Updated, Error> {
-        let response = self.send_raw().await?;
+        let response = self.send_for_wire_response().await?;
         Ok(Updated {
             session: response.session.map(Session::from_wire),
             token: CausalToken::from_bytes(response.causal_token),
@@ -97,13 +97,13 @@ impl<'c> UpdateCall<'c> {
     }
 
     /// Sends the request and returns the node's protobuf response.
-    pub(crate) async fn send_raw(mut self) -> Result<UpdateResponse, Error> {
+    pub(crate) async fn send_for_wire_response(mut self) -> Result<UpdateResponse, Error> {
         let settings = self.prepare();
-        let _writing = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
-        let place = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
-        match self.client.send_request(place, Call::Update(self.request), settings).await? {
+        let _cache_guard = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
+        let target = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
+        match self.client.send_request(target, Call::Update(self.request), settings).await? {
             Reply::Update(response) => Ok(response),
-            _ => unexpected_response("Update"),
+            _ => unexpected_response_error("Update"),
         }
     }
 }

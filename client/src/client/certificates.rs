@@ -9,7 +9,7 @@ use crate::config::{ConfigError, TlsConfig};
 use crate::runtime;
 
 /// How often the certificate files are checked for changes.
-const RELOAD_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Replaces the TLS certificates for new connections, in this client and all its clones. Open connections
@@ -58,6 +58,6 @@ async fn reload_tls_on_change(
         }
         // Release the client before sleeping, so that this task does not keep it alive.
         drop(inner);
-        tokio::time::sleep(RELOAD_CHECK_INTERVAL).await;
+        tokio::time::sleep(CERTIFICATE_POLL_INTERVAL).await;
     }
 }

@@ -23,7 +23,7 @@ const RECONNECT_BACKOFF_MS_MAX: u32 = 5_000;
 /// The partition layout from the first endpoint that responded, and the region that the client will prefer.
 pub(super) struct InitialLayout {
     pub(super) layout: Layout,
-    pub(super) region: String,
+    pub(super) preferred_region: String,
 }
 
 /// Tries the configured endpoints in order until one returns the partition layout. Repeats with backoff until
@@ -33,13 +33,15 @@ pub(super) async fn fetch_initial_layout(
     environment: &Environment,
     dialer: &Dialer,
 ) -> Result<InitialLayout, Error> {
-    let channels: Vec<Channel> = config.endpoints.iter().map(|seed| dialer.channel(seed, None)).collect();
+    let channels: Vec<Channel> =
+        config.endpoints.iter().map(|seed| dialer.create_channel(seed, None)).collect();
     let deadline = runtime::now() + Duration::from_millis(config.request_timeout_ms.into());
     let try_endpoint = |channel| async move {
-        let response = fetch_layout_from_seed(channel, config.region.as_deref(), config.message_bytes_max);
+        let response =
+            fetch_layout_from_endpoint(channel, config.region.as_deref(), config.message_bytes_max);
         let attempt_deadline = runtime::now() + Duration::from_millis(config.connect_timeout_ms.into());
         let result = tokio::time::timeout_at(deadline.min(attempt_deadline), response).await;
-        result.unwrap_or(Err(Error::DeadlineExceeded)).map_err(AttemptError::classify_endpoint)
+        result.unwrap_or(Err(Error::DeadlineExceeded)).map_err(AttemptError::classify_endpoint_error)
     };
     let rounds = RetryLimits {
         attempts_max: u32::MAX,
@@ -48,14 +50,14 @@ pub(super) async fn fetch_initial_layout(
     };
     let mut round = |_| {
         let response = try_each_node(channels.clone(), Some(deadline), try_endpoint);
-        async { response.await.map_err(AttemptError::classify_endpoint) }
+        async { response.await.map_err(AttemptError::classify_endpoint_error) }
     };
     run_with_retries(rounds, &mut round).await
 }
 
-async fn fetch_layout_from_seed(
+async fn fetch_layout_from_endpoint(
     channel: Channel,
-    region: Option<&str>,
+    preferred_region: Option<&str>,
     message_bytes_max: usize,
 ) -> Result<InitialLayout, Error> {
     let mut client = ClusterServiceClient::new(channel).max_decoding_message_size(message_bytes_max);
@@ -65,15 +67,18 @@ async fn fetch_layout_from_seed(
     if layout.nodes.is_empty() {
         return Err(Error::unavailable("the cluster has no active nodes yet"));
     }
-    if let Some(region) = region.or_else(|| headers.get(sojourn_proto::metadata::REGION)?.to_str().ok()) {
-        return Ok(InitialLayout { layout, region: region.to_owned() });
+    if let Some(preferred_region) =
+        preferred_region.or_else(|| headers.get(sojourn_proto::metadata::REGION)?.to_str().ok())
+    {
+        return Ok(InitialLayout { layout, preferred_region: preferred_region.to_owned() });
     }
     // Nodes of earlier releases report their region only here, which needs the role `operate`.
     let status =
         client.get_status(GetStatusRequest::default()).await.map_err(|status| from_unary_failure(&status))?;
-    let region = status.into_inner().node.map(|node| node.region);
-    let region = region.ok_or_else(|| Error::protocol("the GetStatus response has no node field"))?;
-    Ok(InitialLayout { layout, region })
+    let preferred_region = status.into_inner().node.map(|node| node.region);
+    let preferred_region =
+        preferred_region.ok_or_else(|| Error::protocol("the GetStatus response has no node field"))?;
+    Ok(InitialLayout { layout, preferred_region })
 }
 
 /// Keeps the client's copy of the partition layout up to date until the last clone of the client is dropped.
@@ -83,13 +88,13 @@ pub(super) async fn watch_layout_until_shutdown(
 ) {
     tokio::select! {
         _ = shutdown_rx => {}
-        () = watch_and_reconnect(&client) => {}
+        () = watch_layout_with_reconnects(&client) => {}
     }
 }
 
-async fn watch_and_reconnect(client: &Weak<ClientInner>) {
+async fn watch_layout_with_reconnects(client: &Weak<ClientInner>) {
     let mut watcher = LayoutWatcher::default();
-    while let Some(delay) = watcher.watch_once(client).await {
+    while let Some(delay) = watcher.watch_until_stream_fails(client).await {
         tokio::time::sleep(delay).await;
     }
 }
@@ -101,9 +106,9 @@ struct LayoutWatcher {
     /// The indexes of the nodes that were already tried. They are skipped until all other nodes have been
     /// tried. Otherwise the client would keep retrying the nodes in its own region, even if they are
     /// permanently gone.
-    tried_nodes: Vec<usize>,
+    tried_node_indexes: Vec<usize>,
     /// The number of failed attempts since the last layout was received.
-    failures: u32,
+    consecutive_failures: u32,
     /// True if every node in the current layout has been tried, and none has sent a layout.
     all_nodes_unreachable: bool,
 }
@@ -111,7 +116,7 @@ struct LayoutWatcher {
 impl LayoutWatcher {
     /// Streams partition layout updates from one node until the stream fails, and returns the delay before
     /// the next attempt. Returns `None` if the client was dropped.
-    async fn watch_once(&mut self, client: &Weak<ClientInner>) -> Option<Duration> {
+    async fn watch_until_stream_fails(&mut self, client: &Weak<ClientInner>) -> Option<Duration> {
         let (mut cluster, watched_node, limit) = {
             let inner = client.upgrade()?;
             let (channel, watched_node) = self.choose_next_server(&inner)?;
@@ -119,7 +124,7 @@ impl LayoutWatcher {
             (inner.cluster_client_from_channel(channel), watched_node, limit)
         };
         // Count the attempt as failed in advance. Receiving a layout resets the count.
-        self.failures = self.failures.saturating_add(1);
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
         let watch = tokio::time::timeout(limit, cluster.watch_layout(WatchLayoutRequest {})).await;
         if let Ok(Ok(response)) = watch {
             let mut layouts = response.into_inner();
@@ -127,15 +132,16 @@ impl LayoutWatcher {
                 let inner = client.upgrade()?;
                 install_layout(&inner, &layout, self.all_nodes_unreachable);
                 // Node indexes can change with each layout, so look the watched node up again.
-                let index = watched_node.as_ref().and_then(|node| inner.routes().table.index_of(node));
-                *self = Self { tried_nodes: index.into_iter().collect(), ..Self::default() };
+                let index = watched_node.as_ref().and_then(|node| inner.routes().table.node_index(node));
+                *self = Self { tried_node_indexes: index.into_iter().collect(), ..Self::default() };
             }
         }
         let inner = client.upgrade()?;
-        if self.tried_nodes.len() >= inner.routes().nodes.len() {
-            (self.tried_nodes, self.all_nodes_unreachable) = (Vec::new(), self.failures > 0);
+        if self.tried_node_indexes.len() >= inner.routes().node_pools.len() {
+            (self.tried_node_indexes, self.all_nodes_unreachable) =
+                (Vec::new(), self.consecutive_failures > 0);
         }
-        Some(inner.backoff(RECONNECT_BACKOFF_MS_MAX).delay_after(self.failures.max(1)))
+        Some(inner.backoff(RECONNECT_BACKOFF_MS_MAX).delay_after_attempt(self.consecutive_failures.max(1)))
     }
 
     /// Chooses the server to stream layout updates from next. After each failure, alternates between the
@@ -145,21 +151,22 @@ impl LayoutWatcher {
     /// names still resolve to.
     fn choose_next_server(&mut self, inner: &ClientInner) -> Option<(Channel, Option<NodeIdentity>)> {
         let endpoints = &inner.config.endpoints;
-        let attempt = usize::try_from(self.failures).ok()?;
+        let attempt = usize::try_from(self.consecutive_failures).ok()?;
         if attempt % 2 == 1 {
             let endpoint = endpoints.get((attempt / 2).checked_rem(endpoints.len())?)?;
-            return Some((inner.dialer.channel(endpoint, None), None));
+            return Some((inner.dialer.create_channel(endpoint, None), None));
         }
         let routes = inner.routes();
-        let failures = |node: &super::node::NodePool| node.health.routing_penalty(true, || inner.uptime());
+        let failures =
+            |node: &super::node::NodeConnectionPool| node.health.routing_penalty(true, || inner.uptime());
         let (index, node) = routes.choose_node(
             RouteTarget::AnyNode,
             inner.next_round_robin_offset(),
-            &self.tried_nodes,
+            &self.tried_node_indexes,
             failures,
         )?;
-        self.tried_nodes.push(index);
-        Some((node.channel()?, Some(node.identity.clone())))
+        self.tried_node_indexes.push(index);
+        Some((node.unary_channel()?, Some(node.identity.clone())))
     }
 }
 
@@ -168,10 +175,11 @@ impl LayoutWatcher {
 /// ignores a layout without nodes.
 fn install_layout(inner: &ClientInner, layout: &Layout, all_nodes_unreachable: bool) {
     let current: Arc<Routes> = inner.routes();
-    let is_newer = (layout.version, layout.epoch) > (current.table.version, current.table.epoch);
+    let is_newer =
+        (layout.version, layout.epoch) > (current.table.layout_version, current.table.layout_raft_index);
     if layout.nodes.is_empty() || !is_newer && !all_nodes_unreachable {
         return;
     }
     tracing::debug!(version = layout.version, nodes = layout.nodes.len(), "layout changed");
-    inner.set_routes(Routes::new(layout, &inner.region, &current, &inner.dialer, &inner.config));
+    inner.set_routes(Routes::new(layout, &inner.preferred_region, &current, &inner.dialer, &inner.config));
 }

@@ -50,11 +50,11 @@ pub struct Client {
 /// The state shared by all clones of a `Client`.
 pub(crate) struct ClientInner {
     pub(crate) config: ClientConfig,
-    cache: Option<ReadCache>,
+    read_cache: Option<ReadCache>,
     cluster_clock: ClusterClock,
     environment: Environment,
     dialer: Dialer,
-    pub(crate) region: String,
+    pub(crate) preferred_region: String,
     routes: RwLock<Arc<Routes>>,
     /// Spreads requests over equally preferred nodes. It starts at a random value, so that clients start at
     /// different nodes.
@@ -106,16 +106,17 @@ impl Client {
         config.validate()?;
         let dialer = Dialer::new(&config, environment.connector.clone())?;
         let bootstrap = layout_watch::fetch_initial_layout(&config, &environment, &dialer).await?;
-        let routes = Routes::new(&bootstrap.layout, &bootstrap.region, &Routes::default(), &dialer, &config);
+        let routes =
+            Routes::new(&bootstrap.layout, &bootstrap.preferred_region, &Routes::default(), &dialer, &config);
         let (shutdown_tx, shutdown_rx) = oneshot::channel();
         let inner = Arc::new(ClientInner {
-            round_robin_counter: AtomicUsize::new(usize::from(environment.random_key()[0])),
-            cache: config.read_cache.clone().map(ReadCache::new),
+            round_robin_counter: AtomicUsize::new(usize::from(environment.random_16_bytes()[0])),
+            read_cache: config.read_cache.clone().map(ReadCache::new),
             cluster_clock: ClusterClock::new(),
             config,
             environment,
             dialer,
-            region: bootstrap.region,
+            preferred_region: bootstrap.preferred_region,
             routes: RwLock::new(Arc::new(routes)),
             started_at: runtime::now(),
             _shutdown_tx: shutdown_tx,
@@ -128,7 +129,7 @@ impl Client {
     /// Returns the region whose nodes this client prefers.
     #[must_use]
     pub fn region(&self) -> &str {
-        &self.inner.region
+        &self.inner.preferred_region
     }
 
     /// Creates a session. The node generates the ID and returns it only in this response.
@@ -234,7 +235,7 @@ impl Client {
         WatchCall::new(self, namespace)
     }
 
-    pub(crate) fn prepare_read(
+    pub(crate) fn settings_for_read(
         &self,
         timeout_ms: Option<u32>,
         options: Option<&ReadOptions>,
@@ -255,7 +256,7 @@ impl Client {
         options: &mut WriteOptions,
     ) -> RequestSettings {
         if options.idempotency_key.is_empty() {
-            options.idempotency_key = Bytes::copy_from_slice(&self.inner.environment.random_key());
+            options.idempotency_key = Bytes::copy_from_slice(&self.inner.environment.random_16_bytes());
         }
         let level = options.consistency();
         let settings =
@@ -263,8 +264,8 @@ impl Client {
         RequestSettings { is_region_local: is_region_local(level), ..settings }
     }
 
-    pub(crate) fn cache(&self) -> Option<&ReadCache> {
-        self.inner.cache.as_ref()
+    pub(crate) fn read_cache(&self) -> Option<&ReadCache> {
+        self.inner.read_cache.as_ref()
     }
 
     /// Returns a token service client for each node, starting with the nodes in the client's region.
@@ -285,7 +286,7 @@ impl Client {
     /// Generates a random idempotency key, so that a node can recognize a retried request.
     #[cfg(feature = "tokens")]
     pub(crate) fn new_idempotency_key(&self) -> Bytes {
-        Bytes::copy_from_slice(&self.inner.environment.random_key())
+        Bytes::copy_from_slice(&self.inner.environment.random_16_bytes())
     }
 
     /// Returns the client's estimate of the cluster's clock. Compare session timestamps with this clock,
@@ -297,7 +298,7 @@ impl Client {
     /// Invalidates a session in the read cache, if the cache is enabled. Hold the returned guard until the
     /// write completes.
     pub(crate) fn cache_write_guard(&self, namespace: &str, id: &str) -> Option<CacheWriteGuard<'_>> {
-        self.cache().map(|cache| cache.begin_write(CacheKey::new(namespace, id)))
+        self.read_cache().map(|cache| cache.begin_write(CacheKey::new(namespace, id)))
     }
 
     pub(crate) fn request_settings(
@@ -328,10 +329,10 @@ impl ClientInner {
     /// routing table.
     pub(crate) fn cluster_client_at(&self, address: &str) -> ClusterServiceClient<Channel> {
         let routes = self.routes();
-        let known = routes.nodes.iter().find(|node| node.identity.address == address);
-        let channel = match known.and_then(|node| node.channel()) {
+        let known = routes.node_pools.iter().find(|node| node.identity.address == address);
+        let channel = match known.and_then(|node| node.unary_channel()) {
             Some(channel) => channel,
-            None => self.dialer.channel(address, None),
+            None => self.dialer.create_channel(address, None),
         };
         self.cluster_client_from_channel(channel)
     }
@@ -360,7 +361,7 @@ impl ClientInner {
     fn channels_by_preference(&self, target: RouteTarget) -> Vec<Channel> {
         let routes = self.routes();
         let order = routes.table.nodes_by_preference(target, self.next_round_robin_offset());
-        order.filter_map(|index| routes.nodes.get(index)?.channel()).collect()
+        order.filter_map(|index| routes.node_pools.get(index)?.unary_channel()).collect()
     }
 
     fn set_routes(&self, routes: Routes) {
@@ -383,6 +384,6 @@ impl ClientInner {
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("region", &self.inner.region).finish_non_exhaustive()
+        f.debug_struct("Client").field("region", &self.inner.preferred_region).finish_non_exhaustive()
     }
 }

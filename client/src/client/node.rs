@@ -18,14 +18,14 @@ use crate::transport::Dialer;
 
 /// The client's connections to one node, and that node's health. Each connection carries one multiplexed
 /// request stream (a pipeline), which is opened on first use.
-pub(super) struct NodePool {
+pub(super) struct NodeConnectionPool {
     pub(super) identity: NodeIdentity,
     pub(super) health: NodeHealth,
     pipeline_limits: PipelineLimits,
-    message_bytes_max: usize,
+    response_bytes_max: usize,
     /// One connection per request stream, so that the node can spread the load over its cores.
     connections: Vec<PooledConnection>,
-    next_connection: AtomicUsize,
+    next_connection_index: AtomicUsize,
 }
 
 /// One connection to a node, and the pipeline stream that currently runs over it.
@@ -34,31 +34,34 @@ struct PooledConnection {
     pipeline: Mutex<Option<Arc<Pipeline>>>,
 }
 
-impl NodePool {
+impl NodeConnectionPool {
     pub(super) fn new(identity: NodeIdentity, dialer: &Dialer, config: &ClientConfig) -> Self {
         let new_connection = |_| {
             let node = Some((identity.region.clone(), identity.name.clone()));
-            PooledConnection { channel: dialer.channel(&identity.address, node), pipeline: Mutex::new(None) }
+            PooledConnection {
+                channel: dialer.create_channel(&identity.address, node),
+                pipeline: Mutex::new(None),
+            }
         };
         let connections = (0..config.streams_per_node).map(new_connection).collect();
         let pipeline_limits = PipelineLimits {
-            in_flight_max: config.in_flight_max,
-            queue_bytes_max: config.queue_bytes_max,
-            call_bytes_max: config.call_bytes_max,
-            batch_calls_max: config.batch_calls_max,
+            in_flight_requests_max: config.in_flight_max,
+            send_queue_bytes_max: config.queue_bytes_max,
+            request_bytes_max: config.call_bytes_max,
+            requests_per_batch_max: config.batch_calls_max,
             batch_bytes_max: config.batch_bytes_max,
         };
         let health = NodeHealth::default();
-        let next_connection = AtomicUsize::new(0);
-        let message_bytes_max = config.message_bytes_max;
-        Self { identity, health, pipeline_limits, message_bytes_max, connections, next_connection }
+        let next_connection_index = AtomicUsize::new(0);
+        let response_bytes_max = config.message_bytes_max;
+        Self { identity, health, pipeline_limits, response_bytes_max, connections, next_connection_index }
     }
 
     /// Returns the next of the node's request streams (pipelines) in round-robin order. Opens a new stream if
     /// that one is missing or closed.
     pub(super) fn next_pipeline(&self) -> Option<Arc<Pipeline>> {
         let index =
-            self.next_connection.fetch_add(1, Ordering::Relaxed).checked_rem(self.connections.len())?;
+            self.next_connection_index.fetch_add(1, Ordering::Relaxed).checked_rem(self.connections.len())?;
         let connection = self.connections.get(index)?;
         let mut current = connection.pipeline.lock();
         if let Some(pipeline) = current.as_ref().filter(|pipeline| !pipeline.is_closed()) {
@@ -68,7 +71,7 @@ impl NodePool {
         runtime::spawn(run_pipeline(
             connection.channel.clone(),
             Arc::clone(&pipeline),
-            self.message_bytes_max,
+            self.response_bytes_max,
         ));
         *current = Some(Arc::clone(&pipeline));
         Some(pipeline)
@@ -82,14 +85,14 @@ impl NodePool {
 
     /// Returns a channel to the node for unary requests, which are not sent over the multiplexed request
     /// streams.
-    pub(super) fn channel(&self) -> Option<Channel> {
+    pub(super) fn unary_channel(&self) -> Option<Channel> {
         Some(self.connections.first()?.channel.clone())
     }
 }
 
 /// Closes the node's streams. No request is in flight at this point, because each request holds a reference
 /// to its node.
-impl Drop for NodePool {
+impl Drop for NodeConnectionPool {
     fn drop(&mut self) {
         for pipeline in self.connections.iter().filter_map(|connection| connection.pipeline.lock().take()) {
             pipeline.abort(Error::unavailable("the node is no longer in the layout"));
@@ -119,9 +122,9 @@ async fn receive_responses(
     let (outgoing, opened) = OutgoingBatches::new(Arc::clone(pipeline));
     let response = client.pipeline(outgoing).await?;
     let incarnation = response.metadata().get(metadata::INCARNATION);
-    pipeline.set_incarnation(incarnation.and_then(|value| value.to_str().ok()?.parse().ok()));
+    pipeline.set_node_incarnation(incarnation.and_then(|value| value.to_str().ok()?.parse().ok()));
     let mut responses = response.into_inner();
-    // Allow requests to be sent only now, after `set_incarnation` has removed those meant for an earlier
+    // Allow requests to be sent only now, after `set_node_incarnation` has removed those meant for an earlier
     // incarnation. If this fails, the stream is already broken, and the next read reports that.
     let _ = opened.send(());
     while let Some(response) = responses.message().await? {

@@ -8,12 +8,12 @@ use sojourn_proto::feed::v1::feed_service_client::FeedServiceClient;
 use tonic::transport::Channel;
 
 use super::ClientInner;
-use super::node::NodePool;
+use super::node::NodeConnectionPool;
 use crate::routing::{RouteTarget, RoutingTable};
 
 /// The prefix of every record key in the global partition, which stores policies and principals. No session
 /// key starts with this prefix.
-const GLOBAL_KEY_PREFIX: [u8; 2] = [0xff; 2];
+const GLOBAL_PARTITION_KEY_PREFIX: [u8; 2] = [0xff; 2];
 
 impl ClientInner {
     /// Returns the numbers of all partitions that store sessions. This excludes the global partition, which
@@ -23,8 +23,8 @@ impl ClientInner {
     }
 
     /// Returns the partition that `target` maps to, or `None` for `RouteTarget::AnyNode`.
-    pub(crate) fn partition_of(&self, target: RouteTarget) -> Option<u32> {
-        self.routes().table.partition_of(target)
+    pub(crate) fn partition_for_target(&self, target: RouteTarget) -> Option<u32> {
+        self.routes().table.partition_for_target(target)
     }
 
     /// Returns the index of the node to stream a partition's change feed from.
@@ -38,44 +38,45 @@ impl ClientInner {
     ) -> Option<usize> {
         let routes = self.routes();
         let is_usable = |index: &usize| {
-            routes.nodes.get(*index).is_some_and(|node| {
-                !failed_nodes.contains_key(&node_label(node)) && node.health.is_usable(|| self.uptime())
+            routes.node_pools.get(*index).is_some_and(|node| {
+                !failed_nodes.contains_key(&node_label(node))
+                    && node.health.is_out_of_cooldown(|| self.uptime())
             })
         };
-        let holders = replica_nodes(&routes.table, partition);
-        let fallback = self.next_round_robin_offset().checked_rem(holders.len())?;
-        holders.iter().copied().find(is_usable).or_else(|| holders.get(fallback).copied())
+        let replicas = replica_node_indexes(&routes.table, partition);
+        let fallback = self.next_round_robin_offset().checked_rem(replicas.len())?;
+        replicas.iter().copied().find(is_usable).or_else(|| replicas.get(fallback).copied())
     }
 
     /// Returns the `region/name` label and a change feed client for the node at `index` in the routing table.
     pub(crate) fn feed_client_at(&self, index: usize) -> Option<(String, FeedServiceClient<Channel>)> {
         let routes = self.routes();
-        let node = routes.nodes.get(index)?;
-        let client = FeedServiceClient::new(node.channel()?);
+        let node = routes.node_pools.get(index)?;
+        let client = FeedServiceClient::new(node.unary_channel()?);
         let client = client.max_decoding_message_size(self.config.message_bytes_max);
         Some((node_label(node), client))
     }
 
     /// Returns the number of partitions that store sessions. They are numbered from 0, so this is also the
     /// number that identifies the extra global partition.
-    pub(crate) fn partition_count(&self) -> u32 {
+    pub(crate) fn session_partition_count(&self) -> u32 {
         self.routes().table.partition_count()
     }
 
     /// Returns the partition of a record key that starts with `prefix`.
-    pub(crate) fn partition_of_key_prefix(&self, prefix: [u8; 2]) -> u32 {
-        let target = RouteTarget::KeyPrefix(u16::from_be_bytes(prefix));
-        let partition = self.partition_of(target).filter(|_| prefix != GLOBAL_KEY_PREFIX);
-        partition.unwrap_or_else(|| self.partition_count())
+    pub(crate) fn partition_for_key_prefix(&self, prefix: [u8; 2]) -> u32 {
+        let target = RouteTarget::SessionKeyPrefix(u16::from_be_bytes(prefix));
+        let partition = self.partition_for_target(target).filter(|_| prefix != GLOBAL_PARTITION_KEY_PREFIX);
+        partition.unwrap_or_else(|| self.session_partition_count())
     }
 
     /// Returns an export service client for a replica of `partition`. `attempt` counts from 1, and each
     /// further attempt selects the next replica.
     pub(crate) fn export_client(&self, partition: u32, attempt: u32) -> Option<ExportServiceClient<Channel>> {
         let routes = self.routes();
-        let holders = replica_nodes(&routes.table, partition);
-        let position = usize::try_from(attempt.checked_sub(1)?).ok()?.checked_rem(holders.len())?;
-        let channel = routes.nodes.get(*holders.get(position)?)?.channel()?;
+        let replicas = replica_node_indexes(&routes.table, partition);
+        let position = usize::try_from(attempt.checked_sub(1)?).ok()?.checked_rem(replicas.len())?;
+        let channel = routes.node_pools.get(*replicas.get(position)?)?.unary_channel()?;
         let bytes_max = self.config.message_bytes_max;
         Some(ExportServiceClient::new(channel).max_decoding_message_size(bytes_max))
     }
@@ -91,7 +92,7 @@ impl ClientInner {
 
 /// Returns the indexes of the nodes that store `partition`. For the global partition, which contains policies
 /// and principals, that is every node.
-fn replica_nodes(table: &RoutingTable, partition: u32) -> Vec<usize> {
+fn replica_node_indexes(table: &RoutingTable, partition: u32) -> Vec<usize> {
     if partition >= table.partition_count() {
         return table.nodes_by_preference(RouteTarget::AnyNode, 0).collect();
     }
@@ -100,6 +101,6 @@ fn replica_nodes(table: &RoutingTable, partition: u32) -> Vec<usize> {
 
 /// Returns the label `region/name`, which identifies a node. The region is included because a name is unique
 /// only within its region.
-fn node_label(node: &NodePool) -> String {
+fn node_label(node: &NodeConnectionPool) -> String {
     format!("{}/{}", node.identity.region, node.identity.name)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sojourn_proto::cluster::v1::Layout;
 
-use super::node::NodePool;
+use super::node::NodeConnectionPool;
 use crate::config::ClientConfig;
 use crate::routing::{RouteTarget, RoutingTable};
 use crate::transport::Dialer;
@@ -14,7 +14,7 @@ use crate::transport::Dialer;
 #[derive(Default)]
 pub(super) struct Routes {
     pub(super) table: RoutingTable,
-    pub(super) nodes: Vec<Arc<NodePool>>,
+    pub(super) node_pools: Vec<Arc<NodeConnectionPool>>,
 }
 
 impl Routes {
@@ -28,13 +28,13 @@ impl Routes {
         config: &ClientConfig,
     ) -> Self {
         let table = RoutingTable::new(layout, region);
-        let known: BTreeMap<_, _> = previous.nodes.iter().map(|node| (&node.identity, node)).collect();
-        let nodes = table.nodes.iter().map(|node| match known.get(node) {
+        let known: BTreeMap<_, _> = previous.node_pools.iter().map(|node| (&node.identity, node)).collect();
+        let node_pools = table.nodes.iter().map(|node| match known.get(node) {
             Some(known) => Arc::clone(known),
-            None => Arc::new(NodePool::new(node.clone(), dialer, config)),
+            None => Arc::new(NodeConnectionPool::new(node.clone(), dialer, config)),
         });
-        let nodes = nodes.collect();
-        Self { table, nodes }
+        let node_pools = node_pools.collect();
+        Self { table, node_pools }
     }
 
     /// Returns the index and connection pool of the node to try next. `RoutingTable::choose_node` explains the order.
@@ -43,11 +43,11 @@ impl Routes {
         target: RouteTarget,
         round_robin_offset: usize,
         tried: &[usize],
-        failures: impl Fn(&NodePool) -> u32,
-    ) -> Option<(usize, &Arc<NodePool>)> {
+        penalty: impl Fn(&NodeConnectionPool) -> u32,
+    ) -> Option<(usize, &Arc<NodeConnectionPool>)> {
         let index = self.table.choose_node(target, round_robin_offset, tried, |index| {
-            self.nodes.get(index).map_or(u32::MAX, |n| failures(n))
+            self.node_pools.get(index).map_or(u32::MAX, |n| penalty(n))
         })?;
-        self.nodes.get(index).map(|node| (index, node))
+        self.node_pools.get(index).map(|node| (index, node))
     }
 }

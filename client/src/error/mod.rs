@@ -1,7 +1,7 @@
 //! The client's error types.
 
+mod conversion;
 mod details;
-mod map;
 mod partial;
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use crate::config::ConfigError;
 
 pub use partial::Partial;
 
-pub(crate) use map::{from_stream_failure, from_unary_failure, from_wire};
+pub(crate) use conversion::{from_stream_failure, from_unary_failure, from_wire};
 
 /// An error from a request. The client fails closed: if it cannot determine a session's state, it returns an
 /// error instead of reporting the session as live.

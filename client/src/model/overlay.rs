@@ -14,10 +14,14 @@ impl Changes {
         let attributes = session.attributes.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
         let added = |members: &BTreeSet<Bytes>| members.iter().map(|member| (member.clone(), true)).collect();
         Self {
-            attributes: attributes.collect(),
-            counters: session.counters.clone(),
-            sets: session.sets.iter().map(|(name, members)| (name.clone(), added(members))).collect(),
-            device: String::new(),
+            attribute_changes: attributes.collect(),
+            counter_deltas: session.counters.clone(),
+            set_member_changes: session
+                .sets
+                .iter()
+                .map(|(name, members)| (name.clone(), added(members)))
+                .collect(),
+            device_name: String::new(),
             auth: None,
         }
     }
@@ -25,33 +29,33 @@ impl Changes {
     /// Returns the pending change to an attribute: `None` if it is unchanged, and `Some(None)` if it is
     /// removed.
     pub(crate) fn attribute_change(&self, name: &str) -> Option<Option<&Value>> {
-        self.attributes.get(name).map(Option::as_ref)
+        self.attribute_changes.get(name).map(Option::as_ref)
     }
 
     /// Returns the pending amount to add to a counter.
     pub(crate) fn counter_delta(&self, counter: &str) -> i64 {
-        self.counters.get(counter).copied().unwrap_or_default()
+        self.counter_deltas.get(counter).copied().unwrap_or_default()
     }
 
     /// Returns the pending changes to a set. Each member is paired with true if it is added, or false if it
     /// is removed.
     pub(crate) fn member_changes(&self, set: &str) -> impl Iterator<Item = (&Bytes, bool)> {
-        self.sets.get(set).into_iter().flatten().map(|(member, added)| (member, *added))
+        self.set_member_changes.get(set).into_iter().flatten().map(|(member, added)| (member, *added))
     }
 
     /// Applies these changes to a local copy of a session.
     pub(crate) fn apply_to(&self, session: &mut Session) {
-        for (name, value) in &self.attributes {
+        for (name, value) in &self.attribute_changes {
             match value {
                 Some(value) => drop(session.attributes.insert(name.clone(), value.clone())),
                 None => drop(session.attributes.remove(name)),
             }
         }
-        for (name, amount) in &self.counters {
+        for (name, amount) in &self.counter_deltas {
             let count = session.counters.entry(name.clone()).or_default();
             *count = count.saturating_add(*amount);
         }
-        for (name, members) in &self.sets {
+        for (name, members) in &self.set_member_changes {
             let set = session.sets.entry(name.clone()).or_default();
             for (member, added) in members {
                 if *added {
@@ -68,16 +72,16 @@ impl Changes {
 
     /// Removes the changes that would have no effect on `session`.
     pub(crate) fn without_no_ops(mut self, session: &Session) -> Self {
-        self.attributes.retain(|name, value| match (session.attributes.get(name), value) {
+        self.attribute_changes.retain(|name, value| match (session.attributes.get(name), value) {
             (Some(current), Some(value)) => !is_equivalent(current, value),
             (None, None) => false,
             _ => true,
         });
-        self.counters.retain(|_, amount| *amount != 0);
-        for (name, members) in &mut self.sets {
+        self.counter_deltas.retain(|_, amount| *amount != 0);
+        for (name, members) in &mut self.set_member_changes {
             members.retain(|member, added| session.has_member(name, member) != *added);
         }
-        self.sets.retain(|_, members: &mut BTreeMap<Bytes, bool>| !members.is_empty());
+        self.set_member_changes.retain(|_, members: &mut BTreeMap<Bytes, bool>| !members.is_empty());
         self
     }
 }
@@ -103,7 +107,7 @@ fn has_identical_numbers(left: &str, right: &str) -> bool {
     fn array_elements(text: &str) -> Vec<&RawValue> {
         serde_json::from_str(text).unwrap_or_default()
     }
-    fn all_pairs_match<'a>(
+    fn all_pairs_have_identical_numbers<'a>(
         left: impl ExactSizeIterator<Item = &'a &'a RawValue>,
         right: impl ExactSizeIterator<Item = &'a &'a RawValue>,
     ) -> bool {
@@ -113,8 +117,12 @@ fn has_identical_numbers(left: &str, right: &str) -> bool {
     let left = left.trim();
     let right = right.trim();
     match left.as_bytes().first() {
-        Some(b'{') => all_pairs_match(object_members(left).values(), object_members(right).values()),
-        Some(b'[') => all_pairs_match(array_elements(left).iter(), array_elements(right).iter()),
+        Some(b'{') => {
+            all_pairs_have_identical_numbers(object_members(left).values(), object_members(right).values())
+        }
+        Some(b'[') => {
+            all_pairs_have_identical_numbers(array_elements(left).iter(), array_elements(right).iter())
+        }
         Some(b'"') => true,
         _ => left == right,
     }

@@ -32,12 +32,12 @@ pub struct RegionReceipt {
 impl Receipt {
     /// Returns the regions that have applied the revocation.
     pub fn applied(&self) -> impl Iterator<Item = &str> {
-        self.regions_with_status(true)
+        self.filter_regions_by_applied(true)
     }
 
     /// Returns the regions that are not yet known to have applied the revocation.
     pub fn pending(&self) -> impl Iterator<Item = &str> {
-        self.regions_with_status(false)
+        self.filter_regions_by_applied(false)
     }
 
     /// Returns true if every region has applied the revocation.
@@ -46,7 +46,7 @@ impl Receipt {
         !self.regions.is_empty() && self.pending().next().is_none()
     }
 
-    fn regions_with_status(&self, applied: bool) -> impl Iterator<Item = &str> {
+    fn filter_regions_by_applied(&self, applied: bool) -> impl Iterator<Item = &str> {
         let matching = self.regions.iter().filter(move |(_, region)| region.applied == applied);
         matching.map(|(name, _)| name.as_str())
     }

@@ -16,10 +16,10 @@ use super::stream::{Pipeline, WriterAction};
 pub(crate) struct OutgoingBatches {
     pipeline: Arc<Pipeline>,
     /// Signals that the node has accepted the stream. `None` once the signal has arrived.
-    opened_rx: Option<oneshot::Receiver<()>>,
+    stream_accepted_rx: Option<oneshot::Receiver<()>>,
     /// True if the send queue was empty at the last poll. The next poll then yields once, so that more
     /// requests can join the batch.
-    is_idle: bool,
+    was_queue_empty: bool,
 }
 
 impl OutgoingBatches {
@@ -29,7 +29,7 @@ impl OutgoingBatches {
     /// not tell whether the requests already sent had been executed.
     pub(crate) fn new(pipeline: Arc<Pipeline>) -> (Self, oneshot::Sender<()>) {
         let (opened_tx, opened_rx) = oneshot::channel();
-        (Self { pipeline, opened_rx: Some(opened_rx), is_idle: false }, opened_tx)
+        (Self { pipeline, stream_accepted_rx: Some(opened_rx), was_queue_empty: false }, opened_tx)
     }
 }
 
@@ -37,13 +37,13 @@ impl Stream for OutgoingBatches {
     type Item = PipelineRequest;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if let Some(opened_rx) = &mut self.opened_rx {
+        if let Some(opened_rx) = &mut self.stream_accepted_rx {
             if ready!(Pin::new(opened_rx).poll(cx)).is_err() {
                 return Poll::Ready(None);
             }
-            self.opened_rx = None;
+            self.stream_accepted_rx = None;
         }
-        if std::mem::take(&mut self.is_idle) {
+        if std::mem::take(&mut self.was_queue_empty) {
             // Yield once before sending. One response message wakes many callers, and yielding lets them
             // queue their next requests into the same batch. That pays off, because one message costs as much
             // as many requests.
@@ -51,12 +51,12 @@ impl Stream for OutgoingBatches {
             return Poll::Pending;
         }
         match self.pipeline.next_writer_action(cx.waker()) {
-            WriterAction::Send(batch) => Poll::Ready(Some(PipelineRequest { calls: batch })),
-            WriterAction::Wait => {
-                self.is_idle = true;
+            WriterAction::SendBatch(batch) => Poll::Ready(Some(PipelineRequest { calls: batch })),
+            WriterAction::WaitForRequest => {
+                self.was_queue_empty = true;
                 Poll::Pending
             }
-            WriterAction::End => Poll::Ready(None),
+            WriterAction::EndStream => Poll::Ready(None),
         }
     }
 }

@@ -12,15 +12,15 @@ use crate::error::Error;
 /// The mutable state of one multiplexed request stream: its requests in flight and its send queue.
 #[derive(Default)]
 pub(super) struct PipelineState {
-    pub(super) slots: Vec<RequestSlot>,
-    pub(super) free_slots: Vec<u32>,
+    pub(super) request_slots: Vec<RequestSlot>,
+    pub(super) free_slot_indexes: Vec<u32>,
     pub(super) send_queue: VecDeque<QueuedRequest>,
-    pub(super) queue_bytes: usize,
+    pub(super) send_queue_bytes: usize,
     pub(super) writer_waker: Option<Waker>,
     pub(super) close_error: Option<Error>,
     /// The node's incarnation, a number that increases each time the node restarts. `None` until the stream
     /// opens, or if the node does not report one.
-    pub(super) incarnation: Option<u32>,
+    pub(super) node_incarnation: Option<u32>,
 }
 
 /// A reusable slot that tracks one request in flight.
@@ -29,7 +29,7 @@ pub(super) struct PipelineState {
 /// caller that has reused the slot.
 #[derive(Default)]
 pub(super) struct RequestSlot {
-    pub(super) generation: u32,
+    pub(super) reuse_count: u32,
     pub(super) is_sent: bool,
     pub(super) response_tx: Option<oneshot::Sender<PipelineResult>>,
 }
@@ -39,51 +39,53 @@ pub(super) struct QueuedRequest {
     pub(super) size_bytes: usize,
     /// If set, the request may be sent only while the node has this incarnation number, which changes when
     /// the node restarts.
-    pub(super) required_incarnation: Option<u32>,
+    pub(super) required_node_incarnation: Option<u32>,
 }
 
 impl PipelineState {
     /// Assigns a slot to a new request, and returns the request's ID.
     pub(super) fn reserve_slot(&mut self, response_tx: oneshot::Sender<PipelineResult>) -> u64 {
-        let index = self.free_slots.pop().unwrap_or_else(|| {
-            self.slots.push(RequestSlot::default());
+        let index = self.free_slot_indexes.pop().unwrap_or_else(|| {
+            self.request_slots.push(RequestSlot::default());
             // The number of slots is bounded by `in_flight_max`, at most 2^20.
-            (self.slots.len() - 1) as u32
+            (self.request_slots.len() - 1) as u32
         });
-        let slot = &mut self.slots[index as usize];
+        let slot = &mut self.request_slots[index as usize];
         (slot.is_sent, slot.response_tx) = (false, Some(response_tx));
-        u64::from(slot.generation) << 32 | u64::from(index)
+        u64::from(slot.reuse_count) << 32 | u64::from(index)
     }
 
-    pub(super) fn active_slot(&mut self, id: u64) -> Option<&mut RequestSlot> {
+    pub(super) fn find_active_slot(&mut self, id: u64) -> Option<&mut RequestSlot> {
         let generation = (id >> 32) as u32;
         let index = id as u32;
-        self.slots
+        self.request_slots
             .get_mut(index as usize)
-            .filter(|slot| slot.generation == generation && slot.response_tx.is_some())
+            .filter(|slot| slot.reuse_count == generation && slot.response_tx.is_some())
     }
 
     pub(super) fn release_slot(&mut self, id: u64) -> Option<oneshot::Sender<PipelineResult>> {
-        let slot = self.active_slot(id)?;
-        slot.generation = slot.generation.wrapping_add(1);
+        let slot = self.find_active_slot(id)?;
+        slot.reuse_count = slot.reuse_count.wrapping_add(1);
         let response_tx = slot.response_tx.take();
-        self.free_slots.push(id as u32);
+        self.free_slot_indexes.push(id as u32);
         response_tx
     }
 
     /// Returns true if `required_incarnation` differs from the node's current incarnation, which means that
     /// the node has restarted. Returns false if either is `None`.
-    pub(super) fn is_stale_incarnation(&self, required_incarnation: Option<u32>) -> bool {
+    pub(super) fn has_node_restarted_since(&self, required_incarnation: Option<u32>) -> bool {
         required_incarnation
-            .zip(self.incarnation)
+            .zip(self.node_incarnation)
             .is_some_and(|(required, incarnation)| required != incarnation)
     }
 
     /// Releases the slots of the queued requests that must not be sent because the node has restarted, and
     /// returns their response senders.
-    pub(super) fn take_stale_requests(&mut self) -> Vec<oneshot::Sender<PipelineResult>> {
-        let stale =
-            self.send_queue.iter().filter(|queued| self.is_stale_incarnation(queued.required_incarnation));
+    pub(super) fn release_requests_for_old_incarnation(&mut self) -> Vec<oneshot::Sender<PipelineResult>> {
+        let stale = self
+            .send_queue
+            .iter()
+            .filter(|queued| self.has_node_restarted_since(queued.required_node_incarnation));
         let stale: Vec<u64> = stale.map(|queued| queued.request.id).collect();
         // The requests stay in the queue, but `take_batch` skips any request whose slot was released.
         stale.into_iter().filter_map(|id| self.release_slot(id)).collect()
@@ -92,13 +94,15 @@ impl PipelineState {
     /// Returns true if the send queue has space for a request of size `bytes`. If the queue is full, first
     /// drops the requests that were canceled.
     pub(super) fn try_make_queue_space(&mut self, bytes: usize, bytes_max: usize) -> bool {
-        if self.queue_bytes + bytes > bytes_max {
+        if self.send_queue_bytes + bytes > bytes_max {
             let queue = std::mem::take(&mut self.send_queue);
-            self.send_queue =
-                queue.into_iter().filter(|queued| self.active_slot(queued.request.id).is_some()).collect();
-            self.queue_bytes = self.send_queue.iter().map(|queued| queued.size_bytes).sum();
+            self.send_queue = queue
+                .into_iter()
+                .filter(|queued| self.find_active_slot(queued.request.id).is_some())
+                .collect();
+            self.send_queue_bytes = self.send_queue.iter().map(|queued| queued.size_bytes).sum();
         }
-        self.queue_bytes + bytes <= bytes_max
+        self.send_queue_bytes + bytes <= bytes_max
     }
 
     /// Dequeues as many requests as fit into one message, and marks them as sent. Canceled requests are
@@ -107,16 +111,16 @@ impl PipelineState {
         let mut calls = Vec::new();
         let mut bytes = 0;
         while let Some(queued) = self.send_queue.front() {
-            let full =
-                calls.len() >= limits.batch_calls_max || bytes + queued.size_bytes > limits.batch_bytes_max;
+            let full = calls.len() >= limits.requests_per_batch_max
+                || bytes + queued.size_bytes > limits.batch_bytes_max;
             // A request larger than `batch_bytes_max` is sent in a batch of its own, so that it cannot block
             // the queue.
             if full && !calls.is_empty() {
                 break;
             }
             let Some(queued) = self.send_queue.pop_front() else { break };
-            self.queue_bytes -= queued.size_bytes;
-            let Some(slot) = self.active_slot(queued.request.id) else { continue };
+            self.send_queue_bytes -= queued.size_bytes;
+            let Some(slot) = self.find_active_slot(queued.request.id) else { continue };
             slot.is_sent = true;
             bytes += queued.size_bytes;
             calls.push(queued.request);

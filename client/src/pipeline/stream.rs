@@ -22,13 +22,13 @@ use crate::trace;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PipelineLimits {
     /// The maximum number of requests in flight.
-    pub(crate) in_flight_max: usize,
+    pub(crate) in_flight_requests_max: usize,
     /// The maximum size of the send queue, in bytes.
-    pub(crate) queue_bytes_max: usize,
+    pub(crate) send_queue_bytes_max: usize,
     /// The maximum size of one request, in bytes.
-    pub(crate) call_bytes_max: usize,
+    pub(crate) request_bytes_max: usize,
     /// The maximum number of requests in one message.
-    pub(crate) batch_calls_max: usize,
+    pub(crate) requests_per_batch_max: usize,
     /// The maximum total size of the requests in one message, in bytes. A larger request is sent in a message
     /// of its own.
     pub(crate) batch_bytes_max: usize,
@@ -57,16 +57,16 @@ pub(crate) struct Pipeline {
 
 /// The next action for the task that writes to the stream.
 pub(super) enum WriterAction {
-    Send(Vec<PipelineCall>),
-    Wait,
-    End,
+    SendBatch(Vec<PipelineCall>),
+    WaitForRequest,
+    EndStream,
 }
 
 impl Pipeline {
     pub(crate) fn new(limits: PipelineLimits) -> Arc<Self> {
         Arc::new(Self {
             limits,
-            in_flight_permits: Semaphore::new(limits.in_flight_max),
+            in_flight_permits: Semaphore::new(limits.in_flight_requests_max),
             state: Mutex::default(),
             close_signal: Notify::new(),
             response_count: AtomicU64::new(0),
@@ -90,7 +90,7 @@ impl Pipeline {
             Ok(Err(_)) => return Err(PipelineError::NotExecuted(self.close_error())),
             Err(_) => return Err(PipelineError::NotExecuted(Error::DeadlineExceeded)),
         };
-        let (mut guard, response) = self.enqueue(required_incarnation, call, timeout_ms)?;
+        let (mut guard, response) = self.enqueue_request(required_incarnation, call, timeout_ms)?;
         match timeout_at(deadline, response).await {
             Ok(response) => {
                 guard.cancel_on_drop = false;
@@ -108,10 +108,10 @@ impl Pipeline {
 
     /// Records the incarnation (a number that increases at each restart) that the node reported when it
     /// accepted the stream. Fails the queued requests that require a different incarnation.
-    pub(crate) fn set_incarnation(&self, incarnation: Option<u32>) {
+    pub(crate) fn set_node_incarnation(&self, incarnation: Option<u32>) {
         let mut state = self.state.lock();
-        state.incarnation = incarnation;
-        let stale = state.take_stale_requests();
+        state.node_incarnation = incarnation;
+        let stale = state.release_requests_for_old_incarnation();
         drop(state);
         for response_tx in stale {
             // Sending fails only if the caller has just canceled the request.
@@ -121,8 +121,8 @@ impl Pipeline {
 
     /// Returns the node's incarnation, a number that increases each time the node restarts. Returns `None`
     /// until the stream is open, or if the node did not report one.
-    pub(crate) fn incarnation(&self) -> Option<u32> {
-        self.state.lock().incarnation
+    pub(crate) fn node_incarnation(&self) -> Option<u32> {
+        self.state.lock().node_incarnation
     }
 
     /// Returns the number of responses received so far. If the count rises while a request is waiting, the
@@ -155,8 +155,8 @@ impl Pipeline {
             return;
         }
         state.close_error = Some(error.clone());
-        (state.send_queue, state.queue_bytes) = (VecDeque::new(), 0);
-        let slots = std::mem::take(&mut state.slots);
+        (state.send_queue, state.send_queue_bytes) = (VecDeque::new(), 0);
+        let slots = std::mem::take(&mut state.request_slots);
         let waker = state.writer_waker.take();
         drop(state);
         for RequestSlot { is_sent, response_tx, .. } in slots {
@@ -166,7 +166,7 @@ impl Pipeline {
                 drop(response_tx.send(Err(failure(error.clone()))));
             }
         }
-        wake(waker);
+        wake_writer(waker);
         // `notify_one` stores a permit, so the stream's task sees the signal even if it is not waiting yet.
         self.close_signal.notify_one();
     }
@@ -192,51 +192,51 @@ impl Pipeline {
     pub(super) fn next_writer_action(&self, waker: &Waker) -> WriterAction {
         let mut state = self.state.lock();
         if state.close_error.is_some() {
-            return WriterAction::End;
+            return WriterAction::EndStream;
         }
         let calls = state.take_batch(&self.limits);
         if calls.is_empty() {
             state.writer_waker = Some(waker.clone());
-            return WriterAction::Wait;
+            return WriterAction::WaitForRequest;
         }
-        WriterAction::Send(calls)
+        WriterAction::SendBatch(calls)
     }
 
-    fn enqueue(
+    fn enqueue_request(
         &self,
-        required_incarnation: Option<u32>,
+        required_node_incarnation: Option<u32>,
         request: Call,
         timeout_ms: u32,
-    ) -> Result<(CancelGuard<'_>, oneshot::Receiver<PipelineResult>), PipelineError> {
+    ) -> Result<(RequestCancelGuard<'_>, oneshot::Receiver<PipelineResult>), PipelineError> {
         let (sender, receiver) = oneshot::channel();
-        let traceparent = trace::traceparent();
+        let traceparent = trace::current_traceparent();
         // The real ID is assigned under the lock. `u64::MAX` has the longest encoding, so the size is never
         // underestimated.
         let mut request = PipelineCall { id: u64::MAX, timeout_ms, call: Some(request), traceparent };
         let size_bytes = request.encoded_len();
-        if size_bytes > self.limits.call_bytes_max {
+        if size_bytes > self.limits.request_bytes_max {
             return Err(PipelineError::NotExecuted(request_too_large_error(
                 size_bytes,
-                self.limits.call_bytes_max,
+                self.limits.request_bytes_max,
             )));
         }
         let mut state = self.state.lock();
         if let Some(error) = &state.close_error {
             return Err(PipelineError::NotExecuted(error.clone()));
         }
-        if state.is_stale_incarnation(required_incarnation) {
+        if state.has_node_restarted_since(required_node_incarnation) {
             return Err(PipelineError::NotExecuted(node_restarted_error()));
         }
-        if !state.try_make_queue_space(size_bytes, self.limits.queue_bytes_max) {
-            return Err(PipelineError::NotExecuted(queue_full_error(self.limits.queue_bytes_max)));
+        if !state.try_make_queue_space(size_bytes, self.limits.send_queue_bytes_max) {
+            return Err(PipelineError::NotExecuted(queue_full_error(self.limits.send_queue_bytes_max)));
         }
         request.id = state.reserve_slot(sender);
-        let guard = CancelGuard { pipeline: self, request_id: request.id, cancel_on_drop: true };
-        state.queue_bytes += size_bytes;
-        state.send_queue.push_back(QueuedRequest { request, size_bytes, required_incarnation });
+        let guard = RequestCancelGuard { pipeline: self, request_id: request.id, cancel_on_drop: true };
+        state.send_queue_bytes += size_bytes;
+        state.send_queue.push_back(QueuedRequest { request, size_bytes, required_node_incarnation });
         let waker = state.writer_waker.take();
         drop(state);
-        wake(waker);
+        wake_writer(waker);
         Ok((guard, receiver))
     }
 
@@ -246,13 +246,13 @@ impl Pipeline {
 }
 
 /// A guard that cancels a request if its caller is dropped before the response arrives.
-struct CancelGuard<'p> {
+struct RequestCancelGuard<'p> {
     pipeline: &'p Pipeline,
     request_id: u64,
     cancel_on_drop: bool,
 }
 
-impl CancelGuard<'_> {
+impl RequestCancelGuard<'_> {
     /// Cancels the request, and returns true if it may already have been sent. The check and the cancellation
     /// happen under one lock, so an unsent request cannot be sent afterward.
     fn cancel(mut self) -> bool {
@@ -260,13 +260,13 @@ impl CancelGuard<'_> {
         let mut state = self.pipeline.state.lock();
         // A released slot means that the request completed or the pipeline closed concurrently. Assume that
         // the request was sent.
-        let sent = state.active_slot(self.request_id).is_none_or(|slot| slot.is_sent);
+        let sent = state.find_active_slot(self.request_id).is_none_or(|slot| slot.is_sent);
         drop(state.release_slot(self.request_id));
         sent
     }
 }
 
-impl Drop for CancelGuard<'_> {
+impl Drop for RequestCancelGuard<'_> {
     fn drop(&mut self) {
         if self.cancel_on_drop {
             drop(self.pipeline.state.lock().release_slot(self.request_id));
@@ -274,7 +274,7 @@ impl Drop for CancelGuard<'_> {
     }
 }
 
-fn wake(waker: Option<Waker>) {
+fn wake_writer(waker: Option<Waker>) {
     if let Some(waker) = waker {
         waker.wake();
     }

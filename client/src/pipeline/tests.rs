@@ -14,10 +14,10 @@ use crate::error::Error;
 use crate::runtime;
 
 const LIMITS: PipelineLimits = PipelineLimits {
-    in_flight_max: 8,
-    queue_bytes_max: 400,
-    call_bytes_max: 300,
-    batch_calls_max: 3,
+    in_flight_requests_max: 8,
+    send_queue_bytes_max: 400,
+    request_bytes_max: 300,
+    requests_per_batch_max: 3,
     batch_bytes_max: 250,
 };
 
@@ -31,8 +31,8 @@ async fn send(pipeline: &Pipeline, call: Call) -> Result<Reply, PipelineError> {
 
 fn next_batch(pipeline: &Pipeline) -> Option<Vec<PipelineCall>> {
     match pipeline.next_writer_action(Waker::noop()) {
-        WriterAction::Send(calls) => Some(calls),
-        WriterAction::Wait | WriterAction::End => None,
+        WriterAction::SendBatch(calls) => Some(calls),
+        WriterAction::WaitForRequest | WriterAction::EndStream => None,
     }
 }
 
@@ -102,7 +102,7 @@ async fn broken_stream_distinguishes_sent_from_unsent_requests() {
         matches!(send(&pipeline, get_request(1)).await, Err(PipelineError::NotExecuted(_))),
         "closed for good"
     );
-    assert!(matches!(pipeline.next_writer_action(Waker::noop()), WriterAction::End));
+    assert!(matches!(pipeline.next_writer_action(Waker::noop()), WriterAction::EndStream));
 }
 
 #[tokio::test]
@@ -111,7 +111,7 @@ async fn requests_beyond_in_flight_limit_wait() {
     let mut callers: Vec<_> = (0..9).map(|_| Box::pin(send(&pipeline, get_request(1)))).collect();
     callers.iter_mut().for_each(|caller| assert!(caller.now_or_never().is_none()));
     let sent: Vec<PipelineCall> = std::iter::from_fn(|| next_batch(&pipeline)).flatten().collect();
-    assert_eq!(sent.len(), LIMITS.in_flight_max);
+    assert_eq!(sent.len(), LIMITS.in_flight_requests_max);
     pipeline.dispatch_responses(vec![response_for(sent[0].id)]);
     assert!(callers.remove(0).await.is_ok());
     assert!(callers[7].as_mut().now_or_never().is_none());

@@ -6,7 +6,7 @@ use crate::error::Error;
 #[derive(Debug)]
 pub(crate) enum AttemptError {
     /// The request is invalid or the node's response is definitive, so a retry would not help.
-    Final(Error),
+    NonRetryable(Error),
     /// The node failed, and the request either had no effect or is safe to repeat.
     Retryable(Error),
     /// The node failed, and a write may have been applied. The second field is that node's incarnation (a
@@ -26,13 +26,13 @@ pub(super) enum ErrorPriority {
     /// A write may have been applied. A later failure must not hide this from the caller.
     OutcomeUnknown,
     /// The node's response is definitive, so the request is not retried.
-    Final,
+    NonRetryable,
 }
 
 impl AttemptError {
     /// Classifies an error from a request that is always safe to repeat, such as a read.
-    pub(crate) fn classify(error: Error) -> Self {
-        if is_node_failure(&error) { Self::Retryable(error) } else { Self::Final(error) }
+    pub(crate) fn classify_safe_to_repeat(error: Error) -> Self {
+        if is_node_failure(&error) { Self::Retryable(error) } else { Self::NonRetryable(error) }
     }
 
     /// Classifies an error from a write, and preserves the fact that the write may have been applied.
@@ -41,13 +41,13 @@ impl AttemptError {
         if may_have_been_applied(&error) {
             Self::classify_unanswered_write(error, incarnation)
         } else {
-            Self::classify(error)
+            Self::classify_safe_to_repeat(error)
         }
     }
 
     /// Classifies an error from a write that was sent but got no response.
     pub(crate) fn classify_unanswered_write(error: Error, incarnation: Option<u32>) -> Self {
-        match Self::classify(error) {
+        match Self::classify_safe_to_repeat(error) {
             Self::Retryable(error) => Self::OutcomeUnknown(error, incarnation),
             other => other,
         }
@@ -56,27 +56,27 @@ impl AttemptError {
     /// Classifies an error from one of the configured endpoints. Only a rejection of the request or of the
     /// client stops the retries. Any other error is retryable, because the endpoint's host name may have
     /// resolved to a server that is not a node.
-    pub(crate) fn classify_endpoint(error: Error) -> Self {
-        if is_permanent_rejection(&error) { Self::Final(error) } else { Self::Retryable(error) }
+    pub(crate) fn classify_endpoint_error(error: Error) -> Self {
+        if is_permanent_rejection(&error) { Self::NonRetryable(error) } else { Self::Retryable(error) }
     }
 
     /// Returns the non-retryable error for a request that cannot be sent, because the routing table has no
     /// nodes.
     pub(crate) fn no_active_nodes() -> Self {
-        Self::Final(Error::unavailable("the layout has no active nodes"))
+        Self::NonRetryable(Error::unavailable("the layout has no active nodes"))
     }
 
     pub(super) fn into_error(self) -> Error {
-        let (Self::Final(error) | Self::Retryable(error) | Self::OutcomeUnknown(error, _)) = self;
+        let (Self::NonRetryable(error) | Self::Retryable(error) | Self::OutcomeUnknown(error, _)) = self;
         error
     }
 
     pub(super) fn priority(&self) -> ErrorPriority {
         match self {
-            Self::Final(_) => ErrorPriority::Final,
+            Self::NonRetryable(_) => ErrorPriority::NonRetryable,
             Self::OutcomeUnknown(..) => ErrorPriority::OutcomeUnknown,
             Self::Retryable(Error::DeadlineExceeded) => ErrorPriority::Timeout,
-            Self::Retryable(error) if has_reason(error) => ErrorPriority::RejectedWithReason,
+            Self::Retryable(error) if has_reason_code(error) => ErrorPriority::RejectedWithReason,
             Self::Retryable(_) => ErrorPriority::ConnectionFailed,
         }
     }
@@ -98,7 +98,7 @@ fn is_node_failure(error: &Error) -> bool {
 fn may_have_been_applied(error: &Error) -> bool {
     // `Unavailable` without a reason means that the connection failed, possibly after the node received the
     // request.
-    is_outcome_unknown(error) || matches!(error, Error::Unavailable(_)) && !has_reason(error)
+    is_outcome_unknown(error) || matches!(error, Error::Unavailable(_)) && !has_reason_code(error)
 }
 
 /// Returns true if the client cannot tell whether the request was applied: it timed out, the node's disk
@@ -114,6 +114,6 @@ fn is_outcome_unknown(error: &Error) -> bool {
         || applied.is_some_and(|applied| applied == "unknown")
 }
 
-fn has_reason(error: &Error) -> bool {
+fn has_reason_code(error: &Error) -> bool {
     error.details().is_some_and(|details| !details.reason.is_empty())
 }

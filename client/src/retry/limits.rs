@@ -24,7 +24,7 @@ impl RetryLimits<'_> {
     /// Waits for the backoff after a failed attempt, and returns true. Returns false immediately if no
     /// further attempt is allowed.
     pub(super) async fn wait_for_retry(&self, attempt: u32) -> bool {
-        let delay = self.backoff.map_or(Duration::ZERO, |backoff| backoff.delay_after(attempt));
+        let delay = self.backoff.map_or(Duration::ZERO, |backoff| backoff.delay_after_attempt(attempt));
         let would_miss_deadline = |deadline| runtime::now() + delay >= deadline;
         if attempt >= self.attempts_max || self.deadline.is_some_and(would_miss_deadline) {
             return false;
@@ -39,20 +39,25 @@ impl RetryLimits<'_> {
 /// Exponential backoff with jitter between attempts.
 #[derive(Clone, Copy)]
 pub(crate) struct Backoff<'c> {
-    base_ms: u32,
-    max_ms: u32,
+    base_delay_ms: u32,
+    delay_ms_max: u32,
     environment: &'c Environment,
 }
 
 impl<'c> Backoff<'c> {
     /// Creates a backoff that starts at the configured `backoff_base_ms` and grows up to `max_ms`.
     pub(crate) fn new(config: &ClientConfig, max_ms: u32, environment: &'c Environment) -> Self {
-        let base_ms = config.backoff_base_ms;
-        Self { base_ms, max_ms: max_ms.max(base_ms), environment }
+        let base_delay_ms = config.backoff_base_ms;
+        Self { base_delay_ms, delay_ms_max: max_ms.max(base_delay_ms), environment }
     }
 
     /// Returns the delay to wait after attempt number `attempt` has failed. Attempts are numbered from 1.
-    pub(crate) fn delay_after(&self, attempt: u32) -> Duration {
-        backoff::jittered_delay(attempt, self.base_ms, self.max_ms, self.environment.random_fraction())
+    pub(crate) fn delay_after_attempt(&self, attempt: u32) -> Duration {
+        backoff::jittered_delay(
+            attempt,
+            self.base_delay_ms,
+            self.delay_ms_max,
+            self.environment.random_fraction(),
+        )
     }
 }

@@ -27,7 +27,10 @@ pub(crate) trait RetryableRequest {
     type Answer;
 
     /// Chooses a node and sends the request to it. Attempts are numbered from 1.
-    fn attempt(&mut self, number: u32) -> impl Future<Output = Result<Self::Answer, AttemptError>> + Send;
+    fn send_attempt(
+        &mut self,
+        number: u32,
+    ) -> impl Future<Output = Result<Self::Answer, AttemptError>> + Send;
 }
 
 impl<Ask, Asked, Answer> RetryableRequest for Ask
@@ -37,7 +40,7 @@ where
 {
     type Answer = Answer;
 
-    fn attempt(&mut self, number: u32) -> impl Future<Output = Result<Answer, AttemptError>> + Send {
+    fn send_attempt(&mut self, number: u32) -> impl Future<Output = Result<Answer, AttemptError>> + Send {
         self(number)
     }
 }
@@ -56,9 +59,9 @@ pub(crate) async fn run_with_retries<A: RetryableRequest>(
     let mut number = 1;
     let mut best_error = None::<AttemptError>;
     loop {
-        let failure = match request.attempt(number).await {
+        let failure = match request.send_attempt(number).await {
             Ok(response) => return Ok(response),
-            Err(AttemptError::Final(error)) => return Err(error),
+            Err(AttemptError::NonRetryable(error)) => return Err(error),
             Err(failure) => failure,
         };
         let most_informative = match best_error.take() {

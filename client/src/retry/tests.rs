@@ -49,13 +49,16 @@ fn node_errors_are_retryable_and_request_errors_are_final() {
         Error::Unavailable(Box::new(Details { metadata: applied, ..*details_with_reason("NO_REPLICA") })),
     ];
     for error in node_errors {
-        assert!(matches!(AttemptError::classify(error.clone()), AttemptError::Retryable(_)), "{error:?}");
         assert!(
-            !matches!(AttemptError::classify_write(error.clone(), None), AttemptError::Final(_)),
+            matches!(AttemptError::classify_safe_to_repeat(error.clone()), AttemptError::Retryable(_)),
             "{error:?}"
         );
         assert!(
-            matches!(AttemptError::classify_endpoint(error.clone()), AttemptError::Retryable(_)),
+            !matches!(AttemptError::classify_write(error.clone(), None), AttemptError::NonRetryable(_)),
+            "{error:?}"
+        );
+        assert!(
+            matches!(AttemptError::classify_endpoint_error(error.clone()), AttemptError::Retryable(_)),
             "{error:?}"
         );
     }
@@ -71,13 +74,19 @@ fn node_errors_are_retryable_and_request_errors_are_final() {
         Error::Server(details_with_reason("INTERNAL")),
     ];
     for error in request_errors {
-        assert!(matches!(AttemptError::classify(error.clone()), AttemptError::Final(_)), "{error:?}");
         assert!(
-            matches!(AttemptError::classify_write(error.clone(), None), AttemptError::Final(_)),
+            matches!(AttemptError::classify_safe_to_repeat(error.clone()), AttemptError::NonRetryable(_)),
             "{error:?}"
         );
         assert!(
-            matches!(AttemptError::classify_unanswered_write(error.clone(), None), AttemptError::Final(_)),
+            matches!(AttemptError::classify_write(error.clone(), None), AttemptError::NonRetryable(_)),
+            "{error:?}"
+        );
+        assert!(
+            matches!(
+                AttemptError::classify_unanswered_write(error.clone(), None),
+                AttemptError::NonRetryable(_)
+            ),
             "{error:?}"
         );
     }
@@ -98,9 +107,9 @@ fn write_outcome_is_unknown_unless_node_rejects_it() {
 #[test]
 fn endpoint_error_is_final_only_for_permanent_rejection() {
     let foreign = Error::Server(Details::from_message("unknown service"));
-    assert!(matches!(AttemptError::classify_endpoint(foreign), AttemptError::Retryable(_)));
+    assert!(matches!(AttemptError::classify_endpoint_error(foreign), AttemptError::Retryable(_)));
     let denied = Error::PermissionDenied(details_with_reason("BAD_CERTIFICATE"));
-    assert!(matches!(AttemptError::classify_endpoint(denied), AttemptError::Final(_)));
+    assert!(matches!(AttemptError::classify_endpoint_error(denied), AttemptError::NonRetryable(_)));
 }
 
 #[tokio::test]
@@ -108,7 +117,11 @@ async fn tries_nodes_in_order_until_one_succeeds() {
     let mut tried = Vec::new();
     let response = try_each_node(vec![1, 2, 3, 4], None, |node| {
         tried.push(node);
-        ready(if node == 3 { Ok(node) } else { Err(AttemptError::classify(not_ready_error())) })
+        ready(if node == 3 {
+            Ok(node)
+        } else {
+            Err(AttemptError::classify_safe_to_repeat(not_ready_error()))
+        })
     });
     assert_eq!(response.await.unwrap(), 3);
     assert_eq!(tried, [1, 2, 3]);
@@ -117,14 +130,14 @@ async fn tries_nodes_in_order_until_one_succeeds() {
 #[tokio::test]
 async fn tries_each_node_once_and_stops_at_final_error() {
     let (error, tried) = run_failing_nodes(vec![
-        AttemptError::classify(not_ready_error()),
-        AttemptError::classify(not_ready_error()),
+        AttemptError::classify_safe_to_repeat(not_ready_error()),
+        AttemptError::classify_safe_to_repeat(not_ready_error()),
     ])
     .await;
     assert_eq!((error.reason(), tried), ("NOT_READY", 2));
     let (error, tried) = run_failing_nodes(vec![
-        AttemptError::classify(Error::NotFound),
-        AttemptError::classify(not_ready_error()),
+        AttemptError::classify_safe_to_repeat(Error::NotFound),
+        AttemptError::classify_safe_to_repeat(not_ready_error()),
     ])
     .await;
     assert!(matches!(error, Error::NotFound) && tried == 1);
@@ -134,22 +147,30 @@ async fn tries_each_node_once_and_stops_at_final_error() {
 
 #[tokio::test]
 async fn returns_most_informative_error() {
-    let timed_out = || AttemptError::classify(Error::DeadlineExceeded);
-    let overloaded = || AttemptError::classify(Error::Overloaded(details_with_reason("OVERLOADED")));
-    let (error, _) =
-        run_failing_nodes(vec![timed_out(), AttemptError::classify(connection_error()), timed_out()]).await;
+    let timed_out = || AttemptError::classify_safe_to_repeat(Error::DeadlineExceeded);
+    let overloaded =
+        || AttemptError::classify_safe_to_repeat(Error::Overloaded(details_with_reason("OVERLOADED")));
+    let (error, _) = run_failing_nodes(vec![
+        timed_out(),
+        AttemptError::classify_safe_to_repeat(connection_error()),
+        timed_out(),
+    ])
+    .await;
     assert!(matches!(error, Error::Unavailable(_)), "{error:?}");
     let (error, _) = run_failing_nodes(vec![
         timed_out(),
-        AttemptError::classify(not_ready_error()),
-        AttemptError::classify(connection_error()),
+        AttemptError::classify_safe_to_repeat(not_ready_error()),
+        AttemptError::classify_safe_to_repeat(connection_error()),
     ])
     .await;
     assert_eq!(error.reason(), "NOT_READY");
-    let (error, _) = run_failing_nodes(vec![AttemptError::classify(not_ready_error()), overloaded()]).await;
+    let (error, _) =
+        run_failing_nodes(vec![AttemptError::classify_safe_to_repeat(not_ready_error()), overloaded()]).await;
     assert_eq!(error.reason(), "OVERLOADED", "the last one of those that say equally much");
     let maybe_applied = AttemptError::classify_write(Error::DeadlineExceeded, None);
-    let (error, _) = run_failing_nodes(vec![maybe_applied, AttemptError::classify(not_ready_error())]).await;
+    let (error, _) =
+        run_failing_nodes(vec![maybe_applied, AttemptError::classify_safe_to_repeat(not_ready_error())])
+            .await;
     assert!(matches!(error, Error::DeadlineExceeded), "it may have been made all the same: {error:?}");
 }
 
@@ -163,7 +184,7 @@ async fn stops_at_attempt_limit_or_before_backoff_passes_deadline() {
         let mut attempts_made = 0;
         let mut send = |attempt| {
             attempts_made = attempt;
-            ready(Err::<(), _>(AttemptError::classify(not_ready_error())))
+            ready(Err::<(), _>(AttemptError::classify_safe_to_repeat(not_ready_error())))
         };
         assert_eq!(run_with_retries(limits, &mut send).await.unwrap_err().reason(), "NOT_READY");
         attempts_made

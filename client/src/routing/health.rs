@@ -24,22 +24,24 @@ impl NodeHealth {
     /// that cannot fail over avoid the node for longer, so that they are not the first to test whether it has
     /// recovered.
     pub(crate) fn routing_penalty(&self, can_retry_elsewhere: bool, now: impl FnOnce() -> Duration) -> u32 {
-        let is_eligible = if can_retry_elsewhere { self.is_usable(now) } else { self.is_stable(now) };
+        let is_eligible =
+            if can_retry_elsewhere { self.is_out_of_cooldown(now) } else { self.has_no_recent_failure(now) };
         if is_eligible { 0 } else { self.consecutive_failures.load(Ordering::Relaxed).max(1) }
     }
 
     /// Returns true unless the client is avoiding the node after a recent failure. `now` is called only if
     /// the node has failed, which keeps the common case cheap.
-    pub(crate) fn is_usable(&self, now: impl FnOnce() -> Duration) -> bool {
+    pub(crate) fn is_out_of_cooldown(&self, now: impl FnOnce() -> Duration) -> bool {
         self.consecutive_failures.load(Ordering::Relaxed) == 0
-            || self.cooldown_until_ms.load(Ordering::Relaxed) <= as_ms(now())
+            || self.cooldown_until_ms.load(Ordering::Relaxed) <= duration_to_ms(now())
     }
 
     /// Returns true if the node has not failed since its last success, or if the cooldown after its last
     /// failure ended at least `COOLDOWN_MAX_MS` ago.
-    fn is_stable(&self, now: impl FnOnce() -> Duration) -> bool {
+    fn has_no_recent_failure(&self, now: impl FnOnce() -> Duration) -> bool {
         self.consecutive_failures.load(Ordering::Relaxed) == 0
-            || self.cooldown_until_ms.load(Ordering::Relaxed).saturating_add(COOLDOWN_MAX_MS) <= as_ms(now())
+            || self.cooldown_until_ms.load(Ordering::Relaxed).saturating_add(COOLDOWN_MAX_MS)
+                <= duration_to_ms(now())
     }
 
     /// Records a successful response, after which the client no longer avoids the node.
@@ -55,18 +57,18 @@ impl NodeHealth {
     pub(crate) fn record_failure(&self, now: Duration, retry_after_ms: u32) {
         // One outage fails many concurrent requests. Count only the first of them, or the cooldown would jump
         // to its maximum.
-        let is_new_failure = self.is_usable(|| now);
+        let is_new_failure = self.is_out_of_cooldown(|| now);
         let failures = match is_new_failure {
             true => self.consecutive_failures.fetch_add(1, Ordering::Relaxed),
             false => self.consecutive_failures.load(Ordering::Relaxed).saturating_sub(1),
         };
         let failures = failures.min(16);
         let cooldown_ms = (COOLDOWN_BASE_MS << failures).min(COOLDOWN_MAX_MS).max(u64::from(retry_after_ms));
-        self.cooldown_until_ms.fetch_max(as_ms(now).saturating_add(cooldown_ms), Ordering::Relaxed);
+        self.cooldown_until_ms.fetch_max(duration_to_ms(now).saturating_add(cooldown_ms), Ordering::Relaxed);
     }
 }
 
-fn as_ms(time: Duration) -> u64 {
+fn duration_to_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -75,7 +77,7 @@ mod tests {
     use super::*;
 
     fn is_usable_at(health: &NodeHealth, ms: u64) -> bool {
-        health.is_usable(|| Duration::from_millis(ms))
+        health.is_out_of_cooldown(|| Duration::from_millis(ms))
     }
 
     #[test]
@@ -106,10 +108,10 @@ mod tests {
     fn recently_failed_node_is_usable_before_it_is_stable() {
         let health = NodeHealth::default();
         health.record_failure(Duration::ZERO, 0);
-        assert!(is_usable_at(&health, 100) && !health.is_stable(|| Duration::from_millis(100)));
-        assert!(health.is_stable(|| Duration::from_millis(100 + COOLDOWN_MAX_MS)));
+        assert!(is_usable_at(&health, 100) && !health.has_no_recent_failure(|| Duration::from_millis(100)));
+        assert!(health.has_no_recent_failure(|| Duration::from_millis(100 + COOLDOWN_MAX_MS)));
         health.record_success();
-        assert!(health.is_stable(|| Duration::ZERO));
+        assert!(health.has_no_recent_failure(|| Duration::ZERO));
     }
 
     #[test]

@@ -7,18 +7,19 @@ use blake3::hazmat::{ContextKey, HasherExt, hash_derive_key_context};
 
 /// The character that a rotation appends to a session's original ID, followed by a new secret: `<original
 /// ID>~<secret>`.
-const ROTATION_SEPARATOR: char = '~';
+const ROTATION_SECRET_SEPARATOR: char = '~';
 
-const LOCATOR_CONTEXT: &str = "sojourn 2026-11 session locator v1";
+const LOCATOR_HASH_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 
 /// The BLAKE3 key for the hash that maps sessions to partitions. It is derived from `LOCATOR_HASH_CONTEXT`
 /// and is the same for all sessions, so it is computed only once.
-static LOCATOR_KEY: LazyLock<ContextKey> = LazyLock::new(|| hash_derive_key_context(LOCATOR_CONTEXT));
+static LOCATOR_HASH_KEY: LazyLock<ContextKey> =
+    LazyLock::new(|| hash_derive_key_context(LOCATOR_HASH_CONTEXT));
 
 /// Returns the ID that the session was created with, by stripping any secret that a rotation appended. This
 /// part determines the session's partition, so a rotation never moves a session.
-pub(crate) fn original_id(id: &str) -> &str {
-    id.split_once(ROTATION_SEPARATOR).map_or(id, |(first, _)| first)
+pub(crate) fn original_session_id(id: &str) -> &str {
+    id.split_once(ROTATION_SECRET_SEPARATOR).map_or(id, |(first, _)| first)
 }
 
 /// Determines which nodes a request should be routed to.
@@ -27,7 +28,7 @@ pub(crate) enum RouteTarget {
     /// Any node can serve the request.
     AnyNode,
     /// The request should go to a replica of the partition for this 16-bit session key prefix.
-    KeyPrefix(u16),
+    SessionKeyPrefix(u16),
 }
 
 impl RouteTarget {
@@ -36,15 +37,15 @@ impl RouteTarget {
     /// The key prefix is the first two bytes of a BLAKE3 hash in key derivation mode. The input is the
     /// namespace, a zero byte and the session's original ID.
     pub(crate) fn for_session(namespace: &str, session_id: &str) -> Self {
-        let mut hasher = blake3::Hasher::new_from_context_key(&LOCATOR_KEY);
-        hasher.update(namespace.as_bytes()).update(&[0]).update(original_id(session_id).as_bytes());
+        let mut hasher = blake3::Hasher::new_from_context_key(&LOCATOR_HASH_KEY);
+        hasher.update(namespace.as_bytes()).update(&[0]).update(original_session_id(session_id).as_bytes());
         let hash = hasher.finalize();
-        Self::KeyPrefix(u16::from_be_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]))
+        Self::SessionKeyPrefix(u16::from_be_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]))
     }
 }
 
 /// Maps a 16-bit key prefix to one of `count` partitions.
-pub(super) fn partition_of_prefix(prefix: u16, count: u32) -> usize {
+pub(super) fn partition_for_key_prefix(prefix: u16, count: u32) -> usize {
     let partition = (u64::from(prefix) * u64::from(count)) >> 16;
     usize::try_from(partition).unwrap_or(usize::MAX)
 }

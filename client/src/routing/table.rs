@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sojourn_proto::cluster::v1::Layout;
 
-use super::locator::{RouteTarget, partition_of_prefix};
+use super::locator::{RouteTarget, partition_for_key_prefix};
 
 /// The name, region and address of a node that serves requests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,17 +18,17 @@ pub(crate) struct NodeIdentity {
 /// `nodes`.
 #[derive(Debug, Default)]
 pub(crate) struct RoutingTable {
-    pub(crate) version: u64,
+    pub(crate) layout_version: u64,
     /// The Raft log index that the partition layout reflects. Of two layouts with the same version, the one
     /// with the higher index is newer. 0 if the node did not report it.
-    pub(crate) epoch: u64,
+    pub(crate) layout_raft_index: u64,
     pub(crate) nodes: Vec<NodeIdentity>,
     partition_count: u32,
     /// For each partition, the indexes of the nodes in all regions that store it. Within each region, the
     /// most preferred node comes first.
-    replicas: Vec<Box<[usize]>>,
-    local_region_nodes: Vec<usize>,
-    remote_region_nodes: Vec<usize>,
+    replicas_by_partition: Vec<Box<[usize]>>,
+    local_node_indexes: Vec<usize>,
+    remote_node_indexes: Vec<usize>,
 }
 
 impl RoutingTable {
@@ -45,21 +45,29 @@ impl RoutingTable {
             .collect();
         let indexes: BTreeMap<u32, usize> =
             layout.nodes.iter().enumerate().map(|(index, node)| (node.replica_id, index)).collect();
-        let replicas = layout
+        let replicas_by_partition = layout
             .partitions
             .iter()
             .map(|entry| entry.replica_ids.iter().filter_map(|id| indexes.get(id).copied()).collect())
             .collect();
-        let (local_region_nodes, remote_region_nodes) =
+        let (local_node_indexes, remote_node_indexes) =
             (0..nodes.len()).partition(|&index| nodes[index].region == region);
-        let version = layout.version;
-        let epoch = layout.epoch;
+        let layout_version = layout.version;
+        let layout_raft_index = layout.epoch;
         let partition_count = layout.partition_count;
-        Self { version, epoch, nodes, partition_count, replicas, local_region_nodes, remote_region_nodes }
+        Self {
+            layout_version,
+            layout_raft_index,
+            nodes,
+            partition_count,
+            replicas_by_partition,
+            local_node_indexes,
+            remote_node_indexes,
+        }
     }
 
     /// Returns a node's index in `nodes`, or `None` if the table does not contain the node.
-    pub(crate) fn index_of(&self, node: &NodeIdentity) -> Option<usize> {
+    pub(crate) fn node_index(&self, node: &NodeIdentity) -> Option<usize> {
         self.nodes.iter().position(|known| known == node)
     }
 
@@ -76,14 +84,15 @@ impl RoutingTable {
         target: RouteTarget,
         round_robin_offset: usize,
     ) -> impl Iterator<Item = usize> + '_ {
-        let replicas = self.replicas_of(target);
-        let is_local = move |index: &usize| self.local_region_nodes.contains(index);
+        let replicas = self.replicas_for_target(target);
+        let is_local = move |index: &usize| self.local_node_indexes.contains(index);
         let is_non_replica = move |index: &usize| !replicas.contains(index);
         let local_replicas = replicas.iter().copied().filter(is_local);
-        let local_others = rotate_nodes(&self.local_region_nodes, round_robin_offset).filter(is_non_replica);
+        let local_others =
+            nodes_in_round_robin_order(&self.local_node_indexes, round_robin_offset).filter(is_non_replica);
         let remote_replicas = replicas.iter().copied().filter(move |index| !is_local(index));
         let remote_others =
-            rotate_nodes(&self.remote_region_nodes, round_robin_offset).filter(is_non_replica);
+            nodes_in_round_robin_order(&self.remote_node_indexes, round_robin_offset).filter(is_non_replica);
         local_replicas.chain(local_others).chain(remote_replicas).chain(remote_others)
     }
 
@@ -93,20 +102,21 @@ impl RoutingTable {
     }
 
     /// Returns the partition that `target` maps to, or `None` for [`RouteTarget::AnyNode`].
-    pub(crate) fn partition_of(&self, target: RouteTarget) -> Option<u32> {
+    pub(crate) fn partition_for_target(&self, target: RouteTarget) -> Option<u32> {
         match target {
             RouteTarget::AnyNode => None,
-            RouteTarget::KeyPrefix(prefix) => {
-                u32::try_from(partition_of_prefix(prefix, self.partition_count)).ok()
+            RouteTarget::SessionKeyPrefix(prefix) => {
+                u32::try_from(partition_for_key_prefix(prefix, self.partition_count)).ok()
             }
         }
     }
 
     /// Returns the indexes of the nodes that store a partition, starting with those in the client's region.
     pub(crate) fn partition_replicas(&self, partition: u32) -> impl Iterator<Item = usize> + '_ {
-        let entry = usize::try_from(partition).ok().and_then(|partition| self.replicas.get(partition));
+        let entry =
+            usize::try_from(partition).ok().and_then(|partition| self.replicas_by_partition.get(partition));
         let replicas = entry.map_or(&[][..], AsRef::as_ref);
-        let is_local = |index: &usize| self.local_region_nodes.contains(index);
+        let is_local = |index: &usize| self.local_node_indexes.contains(index);
         replicas
             .iter()
             .copied()
@@ -124,31 +134,31 @@ impl RoutingTable {
         target: RouteTarget,
         round_robin_offset: usize,
         tried: &[usize],
-        failures: impl Fn(usize) -> u32,
+        penalty: impl Fn(usize) -> u32,
     ) -> Option<usize> {
         let is_untried = |index: &usize| !tried.contains(index);
         self.nodes_by_preference(target, round_robin_offset)
-            .find(|index| is_untried(index) && failures(*index) == 0)
+            .find(|index| is_untried(index) && penalty(*index) == 0)
             .or_else(|| {
                 self.nodes_by_preference(target, round_robin_offset)
                     .filter(is_untried)
-                    .min_by_key(|index| failures(*index))
+                    .min_by_key(|index| penalty(*index))
             })
             .or_else(|| self.nodes_by_preference(target, round_robin_offset).next())
     }
 
-    fn replicas_of(&self, target: RouteTarget) -> &[usize] {
+    fn replicas_for_target(&self, target: RouteTarget) -> &[usize] {
         match target {
             RouteTarget::AnyNode => &[],
-            RouteTarget::KeyPrefix(prefix) => self
-                .replicas
-                .get(partition_of_prefix(prefix, self.partition_count))
+            RouteTarget::SessionKeyPrefix(prefix) => self
+                .replicas_by_partition
+                .get(partition_for_key_prefix(prefix, self.partition_count))
                 .map_or(&[], AsRef::as_ref),
         }
     }
 }
 
-fn rotate_nodes(nodes: &[usize], offset: usize) -> impl Iterator<Item = usize> + '_ {
+fn nodes_in_round_robin_order(nodes: &[usize], offset: usize) -> impl Iterator<Item = usize> + '_ {
     let start = offset.checked_rem(nodes.len()).unwrap_or(0);
     nodes.iter().copied().cycle().skip(start).take(nodes.len())
 }

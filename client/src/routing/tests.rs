@@ -2,7 +2,7 @@
 
 use sojourn_proto::cluster::v1::{Layout, Member, PartitionReplicas};
 
-use super::locator::partition_of_prefix;
+use super::locator::partition_for_key_prefix;
 use super::*;
 
 /// Builds a table with nodes 1 and 2 in `eu`, 3 and 4 in `us`, and 5 in `ap`. Nodes 1, 3 and 5 store the only
@@ -26,9 +26,9 @@ fn replica_ids_by_preference(region: &str, target: RouteTarget, round_robin_offs
 
 #[test]
 fn prefers_local_region_and_replicas_within_it() {
-    assert_eq!(replica_ids_by_preference("eu", RouteTarget::KeyPrefix(0), 0), [1, 2, 3, 5, 4]);
-    assert_eq!(replica_ids_by_preference("us", RouteTarget::KeyPrefix(9), 0), [3, 4, 1, 5, 2]);
-    assert_eq!(replica_ids_by_preference("nowhere", RouteTarget::KeyPrefix(0), 0), [3, 1, 5, 2, 4]);
+    assert_eq!(replica_ids_by_preference("eu", RouteTarget::SessionKeyPrefix(0), 0), [1, 2, 3, 5, 4]);
+    assert_eq!(replica_ids_by_preference("us", RouteTarget::SessionKeyPrefix(9), 0), [3, 4, 1, 5, 2]);
+    assert_eq!(replica_ids_by_preference("nowhere", RouteTarget::SessionKeyPrefix(0), 0), [3, 1, 5, 2, 4]);
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn untargeted_requests_are_spread_over_local_region() {
 #[test]
 fn failures_rotate_through_all_nodes() {
     let table = sample_table("eu");
-    let target = RouteTarget::KeyPrefix(0);
+    let target = RouteTarget::SessionKeyPrefix(0);
     let mut tried = Vec::new();
     while tried.len() < 5 {
         tried.push(table.choose_node(target, 0, &tried, |_| 0).unwrap());
@@ -53,7 +53,7 @@ fn failures_rotate_through_all_nodes() {
 #[test]
 fn unhealthy_nodes_are_tried_last() {
     let table = sample_table("eu");
-    let target = RouteTarget::KeyPrefix(0);
+    let target = RouteTarget::SessionKeyPrefix(0);
     assert_eq!(table.choose_node(target, 0, &[], |index| u32::from(index < 2)), Some(2));
     assert_eq!(table.choose_node(target, 0, &[], |_| 1), Some(0), "an opinion never stops a call");
     assert_eq!(table.choose_node(target, 0, &[], |index| if index == 2 { 1 } else { 5 }), Some(2));
@@ -62,17 +62,17 @@ fn unhealthy_nodes_are_tried_last() {
 
 #[test]
 fn key_prefix_determines_partition() {
-    assert_eq!(partition_of_prefix(0, 256), 0);
-    assert_eq!(partition_of_prefix(0xffff, 256), 255);
-    assert_eq!(partition_of_prefix(0x1200, 256), 0x12);
-    assert_eq!(partition_of_prefix(0xffff, 65_536), 65_535);
-    assert_eq!(partition_of_prefix(0xffff, 0), 0);
+    assert_eq!(partition_for_key_prefix(0, 256), 0);
+    assert_eq!(partition_for_key_prefix(0xffff, 256), 255);
+    assert_eq!(partition_for_key_prefix(0x1200, 256), 0x12);
+    assert_eq!(partition_for_key_prefix(0xffff, 65_536), 65_535);
+    assert_eq!(partition_for_key_prefix(0xffff, 0), 0);
 }
 
 /// Checks a fixed test vector for the locator formula in docs/reference/grpc.md.
 #[test]
 fn locator_matches_test_vector() {
-    assert_eq!(RouteTarget::for_session("shop", "abc"), RouteTarget::KeyPrefix(60_299));
+    assert_eq!(RouteTarget::for_session("shop", "abc"), RouteTarget::SessionKeyPrefix(60_299));
     assert_eq!(
         RouteTarget::for_session("shop", "abc~AAAA"),
         RouteTarget::for_session("shop", "abc"),
@@ -80,7 +80,7 @@ fn locator_matches_test_vector() {
     );
     assert_ne!(
         RouteTarget::for_session("sho", "pabc"),
-        RouteTarget::KeyPrefix(60_299),
+        RouteTarget::SessionKeyPrefix(60_299),
         "namespace and id are kept apart"
     );
 }
@@ -91,9 +91,9 @@ fn client_and_node_compute_same_partition() {
     use sojourn_model::session::Key;
     for number in 0..1_000 {
         let id = format!("session-{number}");
-        let RouteTarget::KeyPrefix(leading) = RouteTarget::for_session("shop", &id) else { panic!() };
+        let RouteTarget::SessionKeyPrefix(leading) = RouteTarget::for_session("shop", &id) else { panic!() };
         let key = Key::derive(&[7; 32], "shop", &id);
-        assert_eq!(usize::from(key.partition(256).0), partition_of_prefix(leading, 256));
+        assert_eq!(usize::from(key.partition(256).0), partition_for_key_prefix(leading, 256));
         assert_eq!(key.0[..2], leading.to_be_bytes());
     }
 }

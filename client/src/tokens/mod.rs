@@ -82,7 +82,7 @@ impl Client {
             namespace,
             id,
             audience,
-            MintRequest { key_thumbprint: verified.thumbprint, ..MintRequest::default() },
+            MintRequest { key_thumbprint: verified.key_thumbprint, ..MintRequest::default() },
         )
         .await
     }
@@ -118,7 +118,7 @@ impl Client {
             ..binding
         };
         let rpc = |mut node: TokenRpcClient, request| async move { node.mint(request).await };
-        self.send_unary_with_failover(self.token_clients(), request, self.prepare_read(None, None), rpc)
+        self.send_unary_with_failover(self.token_clients(), request, self.settings_for_read(None, None), rpc)
             .await
             .map(Into::into)
     }
@@ -145,7 +145,7 @@ impl Client {
             ..RefreshRequest::default()
         };
         let rpc = |mut node: TokenRpcClient, request| async move { node.refresh(request).await };
-        let settings = self.prepare_read(None, None);
+        let settings = self.settings_for_read(None, None);
         let minted: MintResponse =
             self.send_unary_with_failover(self.token_clients(), request, settings, rpc).await?;
         let id = SessionId::new(&minted.session_id);
@@ -157,15 +157,15 @@ impl Client {
     /// # Errors
     /// Fails if no node responds in time.
     pub async fn token_keys(&self) -> Result<String, Error> {
-        Ok(self.get_keys().await?.jwks)
+        Ok(self.fetch_verification_keys().await?.jwks)
     }
 
-    async fn get_keys(&self) -> Result<GetKeysResponse, Error> {
+    async fn fetch_verification_keys(&self) -> Result<GetKeysResponse, Error> {
         let rpc = |mut node: TokenRpcClient, request| async move { node.get_keys(request).await };
         self.send_unary_with_failover(
             self.token_clients(),
             GetKeysRequest {},
-            self.prepare_read(None, None),
+            self.settings_for_read(None, None),
             rpc,
         )
         .await
@@ -175,7 +175,7 @@ impl Client {
         let request = IntrospectRequest { namespace: namespace.to_owned(), access_token: token.to_owned() };
         let rpc = |mut node: TokenRpcClient, request| async move { node.introspect(request).await };
         Ok(self
-            .send_unary_with_failover(self.token_clients(), request, self.prepare_read(None, None), rpc)
+            .send_unary_with_failover(self.token_clients(), request, self.settings_for_read(None, None), rpc)
             .await?
             .active)
     }

@@ -14,13 +14,13 @@ use serde::de::DeserializeOwned;
 use super::sha256_base64url;
 
 /// The maximum difference between a proof's creation time and the current time, in seconds.
-const CLOCK_SKEW_S_MAX: u64 = 60;
+const PROOF_CLOCK_SKEW_S_MAX: u64 = 60;
 /// The maximum number of `DPoP` proofs remembered for replay detection. A proof is remembered for up to 120
 /// seconds, so this is enough for 8,700 requests per second.
 const REPLAY_CACHE_ENTRIES_MAX: usize = 1 << 20;
 /// The accepted signature algorithms. All are asymmetric, because a shared secret would let the verifier
 /// forge proofs.
-const ALGORITHMS: [(&str, Algorithm); 6] = [
+const ACCEPTED_PROOF_ALGORITHMS: [(&str, Algorithm); 6] = [
     ("ES256", Algorithm::ES256),
     ("ES384", Algorithm::ES384),
     ("EdDSA", Algorithm::EdDSA),
@@ -68,7 +68,7 @@ struct ProofClaims {
 /// The sender's key and the replay detection data from a `DPoP` proof that passed verification.
 pub(super) struct VerifiedProof {
     /// The thumbprint of the sender's public key (RFC 7638).
-    pub(super) thumbprint: String,
+    pub(super) key_thumbprint: String,
     /// A hash of the key thumbprint and the `jti` claim, which identifies the proof for replay detection.
     replay_id: [u8; 32],
     issued_at_s: u64,
@@ -81,7 +81,7 @@ impl KeyProof<'_> {
         let (signed, signature) = self.header.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         let header: ProofHeader = decode_jwt_part(header)?;
-        let (_, algorithm) = ALGORITHMS.into_iter().find(|(name, _)| *name == header.alg)?;
+        let (_, algorithm) = ACCEPTED_PROOF_ALGORITHMS.into_iter().find(|(name, _)| *name == header.alg)?;
         // RFC 9449 forbids a private key (the `d` member) in the header. A key that was disclosed proves
         // nothing.
         if header.typ != "dpop+jwt" || header.jwk.get("d").is_some() {
@@ -109,11 +109,13 @@ impl KeyProof<'_> {
             && !claims.jti.is_empty()
             && claims.htm == self.method
             && normalize_url(&claims.htu)? == normalize_url(self.url)?
-            && claims.iat.abs_diff(now_s) <= CLOCK_SKEW_S_MAX;
-        let thumbprint = jwk_thumbprint(&jwk)?;
-        let replay_id =
-            digest(&SHA256, format!("{thumbprint} {}", claims.jti).as_bytes()).as_ref().try_into().ok()?;
-        is_valid.then_some(VerifiedProof { thumbprint, replay_id, issued_at_s: claims.iat })
+            && claims.iat.abs_diff(now_s) <= PROOF_CLOCK_SKEW_S_MAX;
+        let key_thumbprint = jwk_thumbprint(&jwk)?;
+        let replay_id = digest(&SHA256, format!("{key_thumbprint} {}", claims.jti).as_bytes())
+            .as_ref()
+            .try_into()
+            .ok()?;
+        is_valid.then_some(VerifiedProof { key_thumbprint, replay_id, issued_at_s: claims.iat })
     }
 }
 
@@ -123,22 +125,24 @@ impl KeyProof<'_> {
 pub(super) struct ReplayCache {
     /// The creation time of each used proof, in seconds since the Unix epoch. The key is the proof's
     /// `replay_id`.
-    proofs: HashMap<[u8; 32], u64>,
+    issued_at_s_by_replay_id: HashMap<[u8; 32], u64>,
     /// The cache size that triggers the next removal of expired proofs. It is twice the size after the last
     /// removal, which keeps the amortized cost constant.
-    prune_threshold: usize,
+    next_prune_len: usize,
 }
 
 impl ReplayCache {
     /// Records a proof, and returns true if this is its first use. Returns false for a replay. Also returns
     /// false if the cache is full, because a later replay could then go undetected.
     pub(super) fn record_first_use(&mut self, proof: &VerifiedProof, now_s: u64) -> bool {
-        if self.proofs.len() >= self.prune_threshold {
-            self.proofs.retain(|_, iat| iat.saturating_add(CLOCK_SKEW_S_MAX) >= now_s);
-            self.prune_threshold = (2 * self.proofs.len()).clamp(1_024, REPLAY_CACHE_ENTRIES_MAX);
+        if self.issued_at_s_by_replay_id.len() >= self.next_prune_len {
+            self.issued_at_s_by_replay_id
+                .retain(|_, iat| iat.saturating_add(PROOF_CLOCK_SKEW_S_MAX) >= now_s);
+            self.next_prune_len =
+                (2 * self.issued_at_s_by_replay_id.len()).clamp(1_024, REPLAY_CACHE_ENTRIES_MAX);
         }
-        self.proofs.len() < REPLAY_CACHE_ENTRIES_MAX
-            && self.proofs.insert(proof.replay_id, proof.issued_at_s).is_none()
+        self.issued_at_s_by_replay_id.len() < REPLAY_CACHE_ENTRIES_MAX
+            && self.issued_at_s_by_replay_id.insert(proof.replay_id, proof.issued_at_s).is_none()
     }
 }
 
@@ -213,8 +217,8 @@ mod tests {
             ("htu", json!("https://orders.example/v1/invoices")),
             ("htu", json!("http://orders.example/v1/orders")),
             ("htu", json!("/v1/orders")),
-            ("iat", json!(NOW_S - CLOCK_SKEW_S_MAX - 1)),
-            ("iat", json!(NOW_S + CLOCK_SKEW_S_MAX + 1)),
+            ("iat", json!(NOW_S - PROOF_CLOCK_SKEW_S_MAX - 1)),
+            ("iat", json!(NOW_S + PROOF_CLOCK_SKEW_S_MAX + 1)),
             ("ath", json!(sha256_base64url(b"another token"))),
         ] {
             let without = proof(&|claims| drop(claims.as_object_mut().unwrap().remove(name)));
@@ -244,9 +248,9 @@ mod tests {
                 .unwrap();
         assert!(cache.record_first_use(&first, NOW_S) && !cache.record_first_use(&first, NOW_S));
         assert!(cache.record_first_use(&second, NOW_S));
-        cache.prune_threshold = 0;
+        cache.next_prune_len = 0;
         assert!(
-            cache.record_first_use(&second, NOW_S + 2 * CLOCK_SKEW_S_MAX),
+            cache.record_first_use(&second, NOW_S + 2 * PROOF_CLOCK_SKEW_S_MAX),
             "it is over, and no longer kept in mind"
         );
     }
@@ -263,7 +267,7 @@ mod tests {
             wDA";
         let check =
             |header| KeyProof { header, method: "POST", url: URL }.verify(Some("token"), 1_798_283_873);
-        assert_eq!(check(PROOF).unwrap().thumbprint, "wf5J4UijIzy9VwEL2GvAv_IoJFbewNUoYDCQ20RbQZI");
+        assert_eq!(check(PROOF).unwrap().key_thumbprint, "wf5J4UijIzy9VwEL2GvAv_IoJFbewNUoYDCQ20RbQZI");
         assert!(check(&PROOF.replace(".VGbk", ".VGbl")).is_none());
     }
 

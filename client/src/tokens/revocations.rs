@@ -12,20 +12,20 @@ const REVOCATION_RETENTION_MS: u64 = 2 * 3_600_000;
 #[derive(Default)]
 pub(super) struct RevocationList {
     /// The time at which each session was revoked, keyed by the session's `sid` claim.
-    revoked_sessions: HashMap<String, u64>,
+    revoked_at_ms_by_sid: HashMap<String, u64>,
     /// The logouts that revoked all of a principal's sessions, by principal. Each value is the time of the
     /// logout, and the `sid` claim of the session that it exempted, if any.
-    global_logouts: HashMap<String, (u64, Option<String>)>,
+    global_logouts_by_principal: HashMap<String, (u64, Option<String>)>,
     namespace_logout_at_ms: Option<u64>,
     /// The time since which this list has every revocation: the start of the change feed subscription, or the
     /// last time that the feed missed events.
     pub(super) complete_since_ms: u64,
     /// The `sid` claims of the sessions that a node has confirmed as live since `complete_since_ms`.
-    confirmed_sessions: HashSet<String>,
+    confirmed_live_sids: HashSet<String>,
 }
 
 /// Formats a session's change feed key as it appears in a token's `sid` claim, in hexadecimal.
-fn format_sid(key: [u8; 16]) -> String {
+fn format_sid_claim(key: [u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(key))
 }
 
@@ -34,21 +34,22 @@ impl RevocationList {
         Self { complete_since_ms, ..Self::default() }
     }
 
-    pub(super) fn apply_event(&mut self, event: &WatchEvent, now_ms: u64) {
+    pub(super) fn apply_feed_event(&mut self, event: &WatchEvent, now_ms: u64) {
         let at_ms = event.at_ms.unwrap_or(now_ms);
         match (&event.kind, &event.principal) {
             (WatchKind::Revoked { .. }, _) => {
-                self.revoked_sessions.insert(format_sid(event.key), at_ms);
+                self.revoked_at_ms_by_sid.insert(format_sid_claim(event.key), at_ms);
             }
             (WatchKind::LoggedOut { kept }, Some(principal)) => {
-                self.global_logouts.insert(principal.clone(), (at_ms, kept.map(format_sid)));
+                self.global_logouts_by_principal
+                    .insert(principal.clone(), (at_ms, kept.map(format_sid_claim)));
             }
             (WatchKind::LoggedOut { .. }, None) => self.namespace_logout_at_ms = Some(at_ms),
             (WatchKind::Missed { .. }, _) => {
                 // Always advance the time, so that `mark_session_live` discards any response that was
                 // requested before this gap.
                 self.complete_since_ms = now_ms.max(self.complete_since_ms + 1);
-                self.confirmed_sessions.clear();
+                self.confirmed_live_sids.clear();
             }
             _ => {}
         }
@@ -57,19 +58,19 @@ impl RevocationList {
     /// Records that a node confirmed a session as live. Pass the value that `self.complete_since_ms` had when
     /// the request was sent. If the change feed has missed events since then, the confirmation is ignored,
     /// because one of them may be a revocation.
-    pub(super) fn confirm(&mut self, sid: String, complete_since_ms: u64) {
+    pub(super) fn mark_session_live(&mut self, sid: String, complete_since_ms: u64) {
         if complete_since_ms == self.complete_since_ms {
-            self.confirmed_sessions.insert(sid);
+            self.confirmed_live_sids.insert(sid);
         }
     }
 
     /// Rejects a token if it was revoked, or if this list may have missed its revocation.
-    pub(super) fn check_token(&self, claims: &Claims) -> Result<(), TokenRefused> {
+    pub(super) fn check_not_revoked(&self, claims: &Claims) -> Result<(), TokenRefused> {
         if self.is_revoked(claims) {
             return Err(TokenRefused::Ended);
         }
         let is_covered = claims.iat.saturating_mul(1_000) > self.complete_since_ms
-            || self.confirmed_sessions.contains(&claims.sid);
+            || self.confirmed_live_sids.contains(&claims.sid);
         if is_covered { Ok(()) } else { Err(TokenRefused::Unconfirmed) }
     }
 
@@ -78,10 +79,10 @@ impl RevocationList {
         // All tokens from before `complete_since_ms` have expired by now, so the confirmations are no longer
         // needed.
         if !is_recent(self.complete_since_ms) {
-            self.confirmed_sessions = HashSet::new();
+            self.confirmed_live_sids = HashSet::new();
         }
-        self.revoked_sessions.retain(|_, at_ms| is_recent(*at_ms));
-        self.global_logouts.retain(|_, (at_ms, _)| is_recent(*at_ms));
+        self.revoked_at_ms_by_sid.retain(|_, at_ms| is_recent(*at_ms));
+        self.global_logouts_by_principal.retain(|_, (at_ms, _)| is_recent(*at_ms));
     }
 
     /// Returns true if the token's session was revoked, directly or by a logout of its principal or
@@ -95,8 +96,8 @@ impl RevocationList {
             let started_at_s = if is_login_known { claims.auth_time.min(claims.iat) } else { claims.iat };
             started_at_s.saturating_mul(1_000) <= at_ms
         };
-        let logged_out = self.global_logouts.get(&claims.sub);
-        self.revoked_sessions.contains_key(&claims.sid)
+        let logged_out = self.global_logouts_by_principal.get(&claims.sub);
+        self.revoked_at_ms_by_sid.contains_key(&claims.sid)
             || logged_out.is_some_and(|(at_ms, exempt_sid)| {
                 exempt_sid.as_ref() != Some(&claims.sid) && is_before(*at_ms)
             })
@@ -113,7 +114,7 @@ mod tests {
             sub: sub.into(),
             exp: 0,
             iat,
-            sid: format_sid([session; 16]),
+            sid: format_sid_claim([session; 16]),
             namespace: "shop".into(),
             acr: "1".into(),
             auth_time,
@@ -126,8 +127,10 @@ mod tests {
     fn logout_revokes_earlier_tokens_except_for_exempt_session() {
         let mut revocations = RevocationList::default();
         assert!(!revocations.is_revoked(&sample_claims("ada", 1, 100, 0)));
-        revocations.revoked_sessions.insert(format_sid([9; 16]), 50_000);
-        revocations.global_logouts.insert("ada".into(), (100_000, Some(format_sid([2; 16]))));
+        revocations.revoked_at_ms_by_sid.insert(format_sid_claim([9; 16]), 50_000);
+        revocations
+            .global_logouts_by_principal
+            .insert("ada".into(), (100_000, Some(format_sid_claim([2; 16]))));
         for (claims, expected) in [
             (sample_claims("ada", 1, 100, 0), true),
             (sample_claims("ada", 1, 101, 0), false),
@@ -149,10 +152,10 @@ mod tests {
     fn ignores_confirmation_requested_before_feed_gap() {
         let mut revocations = RevocationList::new(100_000);
         let older = sample_claims("ada", 1, 100, 0);
-        assert_eq!(revocations.check_token(&sample_claims("ada", 1, 101, 0)), Ok(()));
-        revocations.confirm(older.sid.clone(), 50_000);
-        assert_eq!(revocations.check_token(&older), Err(TokenRefused::Unconfirmed));
-        revocations.confirm(older.sid.clone(), 100_000);
-        assert_eq!(revocations.check_token(&older), Ok(()));
+        assert_eq!(revocations.check_not_revoked(&sample_claims("ada", 1, 101, 0)), Ok(()));
+        revocations.mark_session_live(older.sid.clone(), 50_000);
+        assert_eq!(revocations.check_not_revoked(&older), Err(TokenRefused::Unconfirmed));
+        revocations.mark_session_live(older.sid.clone(), 100_000);
+        assert_eq!(revocations.check_not_revoked(&older), Ok(()));
     }
 }

@@ -103,7 +103,7 @@ struct VerifierState {
     namespace: String,
     audience: String,
     issuer: String,
-    keys: RwLock<VerificationKeys>,
+    verification_keys: RwLock<VerificationKeys>,
     revocations: RwLock<RevocationList>,
     replay_cache: Mutex<ReplayCache>,
 }
@@ -121,7 +121,7 @@ impl Client {
     pub async fn token_verifier(&self, namespace: &str, audience: &str) -> Result<TokenVerifier, Error> {
         let watch = self.watch(namespace).revocations_only().await?;
         // Subscribe first, so that the feed covers every revocation after the time in this response.
-        let response = self.get_keys().await?;
+        let response = self.fetch_verification_keys().await?;
         let feed_started_ms =
             if response.answered_at_ms > 0 { response.answered_at_ms } else { self.cluster_clock().now_ms() };
         // Token timestamps are whole seconds. Wait for the next second, so that tokens issued from now on
@@ -132,7 +132,7 @@ impl Client {
             namespace: namespace.to_owned(),
             audience: audience.to_owned(),
             issuer: format!("sojourn://{}", self.cluster_id()),
-            keys: RwLock::new(parse_key_set(&response.jwks)?),
+            verification_keys: RwLock::new(parse_key_set(&response.jwks)?),
             revocations: RwLock::new(RevocationList::new(feed_started_ms)),
             replay_cache: Mutex::default(),
         });
@@ -142,7 +142,7 @@ impl Client {
             tokio::select! {
                 _ = shutdown_rx => {}
                 () = task_state.follow_revocations(watch) => {}
-                () = task_state.refresh_keys_and_prune() => {}
+                () = task_state.refresh_keys_and_prune_revocations() => {}
             }
         });
         Ok(TokenVerifier { state, _shutdown_tx: shutdown_tx })
@@ -168,7 +168,7 @@ impl TokenVerifier {
     /// # Errors
     /// Fails if the token is not valid, or if it is bound to a key or certificate.
     pub fn verify(&self, token: &str) -> Result<Claims, TokenRefused> {
-        Some(self.verify_unrevoked(token)?)
+        Some(self.validate_and_check_revocation(token)?)
             .filter(|claims| claims.cnf.is_empty())
             .ok_or(TokenRefused::Unproven)
     }
@@ -181,7 +181,9 @@ impl TokenVerifier {
     pub fn verify_with_certificate(&self, token: &str, certificate: &[u8]) -> Result<Claims, TokenRefused> {
         let is_bound_to_certificate =
             |claims: &Claims| claims.cnf.get("x5t#S256") == Some(&sha256_base64url(certificate));
-        Some(self.verify_unrevoked(token)?).filter(is_bound_to_certificate).ok_or(TokenRefused::Unproven)
+        Some(self.validate_and_check_revocation(token)?)
+            .filter(is_bound_to_certificate)
+            .ok_or(TokenRefused::Unproven)
     }
 
     /// Asks a node whether a token's session is live, but only if verification would reject the token as
@@ -194,20 +196,20 @@ impl TokenVerifier {
         let VerifierState { client, namespace, revocations, .. } = &*self.state;
         // Read this before sending the request, so that a feed gap during the request invalidates the
         // confirmation.
-        let told_since_ms = revocations.read().complete_since_ms;
+        let complete_since_before_request_ms = revocations.read().complete_since_ms;
         let is_unconfirmed =
-            |claims: &Claims| revocations.read().check_token(claims) == Err(TokenRefused::Unconfirmed);
+            |claims: &Claims| revocations.read().check_not_revoked(claims) == Err(TokenRefused::Unconfirmed);
         if let Some(claims) = self.decode_and_validate(token).ok().filter(is_unconfirmed)
             && client.is_token_active(namespace, token).await?
         {
-            revocations.write().confirm(claims.sid, told_since_ms);
+            revocations.write().mark_session_live(claims.sid, complete_since_before_request_ms);
         }
         Ok(())
     }
 
-    fn verify_unrevoked(&self, token: &str) -> Result<Claims, TokenRefused> {
+    fn validate_and_check_revocation(&self, token: &str) -> Result<Claims, TokenRefused> {
         let claims = self.decode_and_validate(token)?;
-        self.state.revocations.read().check_token(&claims)?;
+        self.state.revocations.read().check_not_revoked(&claims)?;
         Ok(claims)
     }
 
@@ -216,7 +218,7 @@ impl TokenVerifier {
     fn decode_and_validate(&self, token: &str) -> Result<Claims, TokenRefused> {
         let state = &self.state;
         let header = jsonwebtoken::decode_header(token).map_err(|_| TokenRefused::Invalid)?;
-        let key = header.kid.and_then(|kid| state.keys.read().get(&kid).cloned());
+        let key = header.kid.and_then(|kid| state.verification_keys.read().get(&kid).cloned());
         let (algorithm, key) =
             key.filter(|_| header.typ.as_deref() == Some("at+jwt")).ok_or(TokenRefused::Invalid)?;
         let mut validation = Validation::new(algorithm);
@@ -243,10 +245,10 @@ impl TokenVerifier {
     /// Fails if the token is not valid, if it is not bound to the proof's key, or if the proof does not match
     /// this request.
     pub fn verify_with_proof(&self, token: &str, proof: &KeyProof<'_>) -> Result<Claims, TokenRefused> {
-        let claims = self.verify_unrevoked(token)?;
+        let claims = self.validate_and_check_revocation(token)?;
         let now_s = self.state.client.cluster_clock().now_ms() / 1_000;
         let verified = proof.verify(Some(token), now_s).ok_or(TokenRefused::Unproven)?;
-        let is_bound_to_key = claims.cnf.get("jkt") == Some(&verified.thumbprint);
+        let is_bound_to_key = claims.cnf.get("jkt") == Some(&verified.key_thumbprint);
         // Record the proof only if the token is bound to its key, so that other senders cannot fill the
         // replay cache.
         if is_bound_to_key && self.state.replay_cache.lock().record_first_use(&verified, now_s) {
@@ -262,7 +264,7 @@ impl VerifierState {
             while let Some(Ok(events)) = watch.next().await {
                 let now_ms = self.client.cluster_clock().now_ms();
                 let mut revocations = self.revocations.write();
-                events.iter().for_each(|event| revocations.apply_event(event, now_ms));
+                events.iter().for_each(|event| revocations.apply_feed_event(event, now_ms));
             }
             // Resume from the cursor, so that revocations during the outage are still delivered.
             let cursor = watch.cursor();
@@ -277,12 +279,12 @@ impl VerifierState {
         }
     }
 
-    async fn refresh_keys_and_prune(&self) {
+    async fn refresh_keys_and_prune_revocations(&self) {
         loop {
             tokio::time::sleep(KEY_REFRESH_INTERVAL).await;
             self.revocations.write().prune_expired(self.client.cluster_clock().now_ms());
             match self.client.token_keys().await.and_then(|set| parse_key_set(&set)) {
-                Ok(keys) => *self.keys.write() = keys,
+                Ok(keys) => *self.verification_keys.write() = keys,
                 Err(error) => {
                     tracing::warn!(%error, "failed to refresh token keys; keeping the previous ones")
                 }

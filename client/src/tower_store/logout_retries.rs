@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tracing::Instrument;
 
-use super::DELETE_REASON;
+use super::DELETE_REVOCATION_REASON;
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::SessionId;
@@ -23,21 +23,21 @@ use crate::runtime;
 const PENDING_LOGOUTS_MAX: usize = 1_024;
 
 /// The delay before each retry of a logout.
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const LOGOUT_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum number of retries per logout. With one retry every 5 seconds, they last ten minutes.
-const ATTEMPTS_MAX: usize = 120;
+const RETRIES_PER_LOGOUT_MAX: usize = 120;
 
 /// Runs a bounded number of background logout retries. All clones of a store share the limit.
-pub(super) struct LogoutRetries(Arc<Semaphore>);
+pub(super) struct LogoutRetrier(Arc<Semaphore>);
 
-impl Default for LogoutRetries {
+impl Default for LogoutRetrier {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(PENDING_LOGOUTS_MAX)))
     }
 }
 
-impl LogoutRetries {
+impl LogoutRetrier {
     /// Spawns a task that retries a logout until a node gives a definitive response. Drops the logout with a
     /// warning if too many are pending.
     pub(super) fn spawn_retry(&self, client: Client, namespace: String, id: SessionId) {
@@ -46,11 +46,11 @@ impl LogoutRetries {
             return;
         };
         let task = async move {
-            let _room = permit;
-            for _ in 0..ATTEMPTS_MAX {
-                tokio::time::sleep(RETRY_INTERVAL).await;
-                match client.revoke(&namespace, &id, DELETE_REASON).await {
-                    Err(error) if !is_definitive(&error) => {}
+            let _permit = permit;
+            for _ in 0..RETRIES_PER_LOGOUT_MAX {
+                tokio::time::sleep(LOGOUT_RETRY_INTERVAL).await;
+                match client.revoke(&namespace, &id, DELETE_REVOCATION_REASON).await {
+                    Err(error) if !should_stop_retrying(&error) => {}
                     _ => return,
                 }
             }
@@ -62,7 +62,7 @@ impl LogoutRetries {
 
 /// Returns true if no further retry is needed: the session has ended, or every node would reject the request.
 /// After any other error, including a timeout, the session may still be live.
-fn is_definitive(error: &Error) -> bool {
+fn should_stop_retrying(error: &Error) -> bool {
     error.is_gone() || is_permanent_rejection(error) || matches!(error, Error::Partial(_))
 }
 
@@ -82,8 +82,8 @@ mod tests {
             Error::Server(details.clone()),
             Error::Protocol(details.clone()),
         ];
-        assert!(inconclusive.iter().all(|error| !is_definitive(error)));
+        assert!(inconclusive.iter().all(|error| !should_stop_retrying(error)));
         let definitive = [Error::NotFound, Error::Revoked(details.clone()), Error::PermissionDenied(details)];
-        assert!(definitive.iter().all(is_definitive));
+        assert!(definitive.iter().all(should_stop_retrying));
     }
 }

@@ -19,8 +19,8 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::model::SessionId;
 use fingerprint::SessionFingerprint;
-use logout_retries::LogoutRetries;
-use record::{Baseline, initial_changes, record_from_session, take_baseline};
+use logout_retries::LogoutRetrier;
+use record::{SessionBaseline, changes_for_new_session, record_from_session, take_baseline};
 use save_history::SaveHistory;
 
 pub use cookie_age::CookieAge;
@@ -28,7 +28,7 @@ pub use cookie_age::CookieAge;
 /// The maximum number of session IDs to try when creating a session. `tower-sessions` generates 128 random
 /// bits, so even one collision is very unlikely.
 const CREATE_ATTEMPTS_MAX: usize = 3;
-const DELETE_REASON: &str = "deleted";
+const DELETE_REVOCATION_REASON: &str = "deleted";
 
 /// A session store for [`tower_sessions`], backed by Sojourn.
 ///
@@ -72,7 +72,7 @@ pub struct SojournStore {
     namespace: String,
     absolute_timeout_ms: Option<u64>,
     save_history: Arc<SaveHistory>,
-    logout_retries: Arc<LogoutRetries>,
+    logout_retries: Arc<LogoutRetrier>,
 }
 
 impl SojournStore {
@@ -98,8 +98,8 @@ impl SojournStore {
         self
     }
 
-    async fn try_create(&self, record: &Record, loaded: &Baseline) -> Result<(), Error> {
-        let idle_ms = remaining_ms(record.expiry_date);
+    async fn try_create_session(&self, record: &Record, loaded: &SessionBaseline) -> Result<(), Error> {
+        let idle_ms = ms_until_expiry(record.expiry_date);
         let created = self
             .client
             .create(&self.namespace)
@@ -107,7 +107,7 @@ impl SojournStore {
             .idle_timeout_ms(idle_ms)
             .absolute_timeout_ms(self.absolute_timeout_ms.map_or(u64::MAX, |ms| ms.max(idle_ms)))
             .clamp_timeouts()
-            .changes(initial_changes(loaded, &record.data)?);
+            .changes(changes_for_new_session(loaded, &record.data)?);
         let session = created.await?.session;
         cookie_age::cap_session_expiry(session.expires_at_ms.saturating_sub(session.last_seen_ms));
         Ok(())
@@ -126,16 +126,16 @@ impl SojournStore {
         let loaded = take_baseline(&mut data);
         // Compare against this request's previous save if there was one, and otherwise against what it
         // loaded.
-        let fingerprint = match (self.save_history.last_saved(record), loaded) {
+        let fingerprint = match (self.save_history.last_saved_fingerprint(record), loaded) {
             (Some(saved), _) => saved,
-            (None, Some(base)) => Arc::new(SessionFingerprint::new(&base.data, base.idle_timeout_ms)),
+            (None, Some(base)) => Arc::new(SessionFingerprint::new(&base.attributes, base.idle_timeout_ms)),
             // The application cleared the record, which also removed the baseline. Compare against the stored
             // session instead.
             (None, None) => Arc::new(self.fetch_fingerprint(&record.id).await?),
         };
         let changes = fingerprint.changes_to(&data)?;
         let id = to_session_id(&record.id);
-        let idle_timeout_ms = remaining_ms(record.expiry_date);
+        let idle_timeout_ms = ms_until_expiry(record.expiry_date);
         // Send the idle timeout only if this request changed it, so that a concurrent request's change is not
         // overwritten.
         let timeout_changed = idle_timeout_ms != fingerprint.idle_timeout_ms;
@@ -143,11 +143,11 @@ impl SojournStore {
         let saved = if changes.is_empty() {
             let touch = self.client.touch(&self.namespace, &id);
             let touch = if timeout_changed { touch.idle_timeout_ms(idle_timeout_ms) } else { touch };
-            touch.send_raw().await.map(|touched| touched.expires_after_ms)
+            touch.send_for_wire_response().await.map(|touched| touched.expires_after_ms)
         } else {
             let update = self.client.update(&self.namespace, &id, changes).touch();
             let update = if timeout_changed { update.idle_timeout_ms(idle_timeout_ms) } else { update };
-            update.send_raw().await.map(|updated| updated.expires_after_ms)
+            update.send_for_wire_response().await.map(|updated| updated.expires_after_ms)
         };
         // A partial success was still applied, so the next save must not write these changes again.
         if should_record && matches!(saved, Ok(_) | Err(Error::Partial(_))) {
@@ -162,8 +162,8 @@ impl SojournStore {
 
     async fn fetch_fingerprint(&self, id: &Id) -> Result<SessionFingerprint, Error> {
         let read = self.client.get(&self.namespace, &to_session_id(id)).await?;
-        let baseline = Baseline::from_session(&read.session);
-        Ok(SessionFingerprint::new(&baseline.data, baseline.idle_timeout_ms))
+        let baseline = SessionBaseline::from_session(&read.session);
+        Ok(SessionFingerprint::new(&baseline.attributes, baseline.idle_timeout_ms))
     }
 }
 
@@ -175,13 +175,18 @@ impl SessionStore for SojournStore {
         let loaded = take_baseline(&mut record.data).unwrap_or_default();
         self.save_history.remove(record);
         for _ in 0..CREATE_ATTEMPTS_MAX {
-            match self.try_create(record, &loaded).await {
+            match self.try_create_session(record, &loaded).await {
                 Err(Error::AlreadyExists) => record.id = Id::default(),
                 Err(error) => return Err(to_store_error(&error)),
                 Ok(()) => {
-                    let baseline =
-                        Baseline::after_create(&loaded, &record.data, remaining_ms(record.expiry_date));
-                    baseline.embed_in(&mut record.data).map_err(|error| to_store_error(&error))?;
+                    let baseline = SessionBaseline::for_created_session(
+                        &loaded,
+                        &record.data,
+                        ms_until_expiry(record.expiry_date),
+                    );
+                    baseline
+                        .embed_in_record_data(&mut record.data)
+                        .map_err(|error| to_store_error(&error))?;
                     return Ok(());
                 }
             }
@@ -198,7 +203,7 @@ impl SessionStore for SojournStore {
     }
 
     async fn delete(&self, id: &Id) -> session_store::Result<()> {
-        match self.client.revoke(&self.namespace, &to_session_id(id), DELETE_REASON).await {
+        match self.client.revoke(&self.namespace, &to_session_id(id), DELETE_REVOCATION_REASON).await {
             Ok(_) | Err(Error::NotFound | Error::Revoked(_)) => Ok(()),
             Err(Error::NotYet(_)) => {
                 // This region does not know the session and cannot reach the others. Failing here would also
@@ -229,7 +234,7 @@ fn to_session_id(id: &Id) -> SessionId {
 /// Returns the time until `expiry` in milliseconds, rounded up to whole seconds and at least one second.
 /// Without the rounding, the time spent handling a request would make an unchanged idle timeout look changed
 /// at the next save.
-fn remaining_ms(expiry: OffsetDateTime) -> u64 {
+fn ms_until_expiry(expiry: OffsetDateTime) -> u64 {
     let remaining_ms = (expiry - OffsetDateTime::now_utc()).whole_milliseconds();
     u64::try_from(remaining_ms).unwrap_or_default().div_ceil(1_000).max(1).saturating_mul(1_000)
 }

@@ -14,24 +14,24 @@ use crate::model::{Changes, Session, Value, json};
 /// The reserved key under which a record's data carries a copy of the session as it was loaded (the
 /// baseline). This entry is never written to a node.
 pub(super) const BASELINE_KEY: &str = "sojourn.loaded";
-const DATA_FIELD: &str = "data";
-const ORIGINALS_FIELD: &str = "originals";
-const IDLE_TIMEOUT_FIELD: &str = "idle_timeout_ms";
+const BASELINE_DATA_FIELD: &str = "data";
+const BASELINE_ORIGINAL_ENCODINGS_FIELD: &str = "originals";
+const BASELINE_IDLE_TIMEOUT_FIELD: &str = "idle_timeout_ms";
 
 pub(super) type RecordData = HashMap<String, Json>;
 
 /// The session's content at the time a request loaded it. A save compares against this content to find what
 /// the request changed.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Baseline {
-    pub(super) data: BTreeMap<String, Json>,
+pub(super) struct SessionBaseline {
+    pub(super) attributes: BTreeMap<String, Json>,
     /// The stored form of each attribute that would not survive a round trip through `serde_json`. `Some` is
     /// the original JSON document, and `None` marks a plain text value.
     original_encodings: BTreeMap<String, Option<String>>,
     pub(super) idle_timeout_ms: u64,
 }
 
-impl Baseline {
+impl SessionBaseline {
     /// Creates a baseline from a session's attributes. Omits attributes that contain raw bytes or are named
     /// `BASELINE_KEY`, because another application wrote them.
     pub(super) fn from_session(session: &Session) -> Self {
@@ -45,29 +45,30 @@ impl Baseline {
                 Value::Text(_) | Value::Data(_) => Some(None),
             };
             baseline.original_encodings.extend(original.map(|original| (name.clone(), original)));
-            baseline.data.insert(name.clone(), read);
+            baseline.attributes.insert(name.clone(), read);
         }
         baseline
     }
 
     /// Returns the baseline for a session that was just created from `data`. If the record had another
     /// session ID before, `loaded` is the baseline that was loaded under that ID.
-    pub(super) fn after_create(loaded: &Self, data: &RecordData, idle_timeout_ms: u64) -> Self {
-        let original_encodings =
-            loaded.unchanged_originals(data).map(|(name, _, original)| (name.clone(), original.clone()));
+    pub(super) fn for_created_session(loaded: &Self, attributes: &RecordData, idle_timeout_ms: u64) -> Self {
+        let original_encodings = loaded
+            .unchanged_original_encodings(attributes)
+            .map(|(name, _, original)| (name.clone(), original.clone()));
         let original_encodings = original_encodings.collect();
-        let data = data.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
-        Self { data, original_encodings, idle_timeout_ms }
+        let attributes = attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
+        Self { attributes, original_encodings, idle_timeout_ms }
     }
 
     /// Returns the attributes that `data` leaves unchanged and that would not survive a round trip through
     /// `serde_json`. Each item is (name, parsed value, original encoding).
-    fn unchanged_originals(
+    fn unchanged_original_encodings(
         &self,
         data: &RecordData,
     ) -> impl Iterator<Item = (&String, &Json, &Option<String>)> {
         self.original_encodings.iter().filter_map(|(name, original)| {
-            let parsed = self.data.get(name)?;
+            let parsed = self.attributes.get(name)?;
             (data.get(name) == Some(parsed)).then_some((name, parsed, original))
         })
     }
@@ -76,14 +77,14 @@ impl Baseline {
     ///
     /// # Errors
     /// Fails if the application has stored a value of its own under that key.
-    pub(super) fn embed_in(&self, data: &mut RecordData) -> Result<(), Error> {
+    pub(super) fn embed_in_record_data(&self, data: &mut RecordData) -> Result<(), Error> {
         if data.contains_key(BASELINE_KEY) {
             return Err(Error::protocol(format!("the session key {BASELINE_KEY:?} is reserved")));
         }
         let loaded: serde_json::Map<String, Json> =
-            self.data.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
+            self.attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
         let baseline = serde_json::json!({
-            DATA_FIELD: loaded, ORIGINALS_FIELD: self.original_encodings, IDLE_TIMEOUT_FIELD: self.idle_timeout_ms,
+            BASELINE_DATA_FIELD: loaded, BASELINE_ORIGINAL_ENCODINGS_FIELD: self.original_encodings, BASELINE_IDLE_TIMEOUT_FIELD: self.idle_timeout_ms,
         });
         data.insert(BASELINE_KEY.to_owned(), baseline);
         Ok(())
@@ -92,12 +93,14 @@ impl Baseline {
 
 /// Removes the embedded copy of the loaded session (the baseline) from a record's data, and returns it.
 /// Returns `None` if it is missing, for example because the application cleared the record.
-pub(super) fn take_baseline(data: &mut RecordData) -> Option<Baseline> {
+pub(super) fn take_baseline(data: &mut RecordData) -> Option<SessionBaseline> {
     let Json::Object(mut baseline) = data.remove(BASELINE_KEY)? else { return None };
-    let idle_timeout_ms = baseline.get(IDLE_TIMEOUT_FIELD).and_then(Json::as_u64).unwrap_or_default();
-    let Json::Object(data) = baseline.remove(DATA_FIELD)? else { return None };
-    let original_encodings = serde_json::from_value(baseline.remove(ORIGINALS_FIELD)?).ok()?;
-    Some(Baseline { data: data.into_iter().collect(), original_encodings, idle_timeout_ms })
+    let idle_timeout_ms =
+        baseline.get(BASELINE_IDLE_TIMEOUT_FIELD).and_then(Json::as_u64).unwrap_or_default();
+    let Json::Object(data) = baseline.remove(BASELINE_DATA_FIELD)? else { return None };
+    let original_encodings =
+        serde_json::from_value(baseline.remove(BASELINE_ORIGINAL_ENCODINGS_FIELD)?).ok()?;
+    Some(SessionBaseline { attributes: data.into_iter().collect(), original_encodings, idle_timeout_ms })
 }
 
 /// Returns the changes that write all of `data` to a new session. Values that were loaded under a previous
@@ -106,9 +109,9 @@ pub(super) fn take_baseline(data: &mut RecordData) -> Option<Baseline> {
 ///
 /// # Errors
 /// Fails if `data` contains the reserved key `BASELINE_KEY`.
-pub(super) fn initial_changes(loaded: &Baseline, data: &RecordData) -> Result<Changes, Error> {
+pub(super) fn changes_for_new_session(loaded: &SessionBaseline, data: &RecordData) -> Result<Changes, Error> {
     let mut changes = SessionFingerprint::default().changes_to(data)?;
-    for (name, parsed, original) in loaded.unchanged_originals(data) {
+    for (name, parsed, original) in loaded.unchanged_original_encodings(data) {
         let text = || Value::Text(parsed.as_str().unwrap_or_default().to_owned());
         changes = changes.set(name.as_str(), original.clone().map_or_else(text, Value::Json));
     }
@@ -121,10 +124,10 @@ pub(super) fn initial_changes(loaded: &Baseline, data: &RecordData) -> Result<Ch
 /// # Errors
 /// Fails only if the data contains `BASELINE_KEY`, which `SessionBaseline::from_session` rules out.
 pub(super) fn record_from_session(id: Id, session: &Session) -> Result<Record, Error> {
-    let baseline = Baseline::from_session(session);
+    let baseline = SessionBaseline::from_session(session);
     let mut data: RecordData =
-        baseline.data.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
-    baseline.embed_in(&mut data)?;
+        baseline.attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
+    baseline.embed_in_record_data(&mut data)?;
     // The record's expiry uses the application's clock, which may differ from the cluster's by any amount, so
     // transfer only a duration. `tower-sessions` counts that duration from the current request.
     let expires_after_ms = session.expires_at_ms.saturating_sub(session.last_seen_ms);
@@ -151,7 +154,7 @@ mod tests {
     fn changes_on_save(record: &Record) -> Changes {
         let mut data = record.data.clone();
         let base = take_baseline(&mut data).unwrap();
-        SessionFingerprint::new(&base.data, base.idle_timeout_ms).changes_to(&data).unwrap()
+        SessionFingerprint::new(&base.attributes, base.idle_timeout_ms).changes_to(&data).unwrap()
     }
 
     #[test]
@@ -195,6 +198,6 @@ mod tests {
     fn rejects_reserved_key() {
         let mut data = RecordData::from([(BASELINE_KEY.to_owned(), json!(1))]);
         assert!(SessionFingerprint::default().changes_to(&data).is_err());
-        assert!(Baseline::default().embed_in(&mut data).is_err());
+        assert!(SessionBaseline::default().embed_in_record_data(&mut data).is_err());
     }
 }

@@ -20,25 +20,25 @@ use super::fingerprint::SessionFingerprint;
 
 /// The number of attribute names that one generation of the save history may contain before a new generation
 /// replaces it. The history keeps two generations, which take about 20 MB in total.
-const NAMES_PER_GENERATION_MAX: usize = 65_536;
+const ATTRIBUTE_NAMES_PER_GENERATION_MAX: usize = 65_536;
 
 /// A bounded cache of the state that each `tower-sessions` record had at its last save.
 #[derive(Default)]
-pub(super) struct SaveHistory(Mutex<SaveGenerations>);
+pub(super) struct SaveHistory(Mutex<SaveHistoryGenerations>);
 
 /// The last saved state of each record, keyed by the record's memory address. Entries are split into a
 /// current and a previous generation, so that old entries can be dropped in bulk.
 #[derive(Default)]
-struct SaveGenerations {
-    current: HashMap<usize, SaveEntry>,
+struct SaveHistoryGenerations {
+    current_generation: HashMap<usize, SaveHistoryEntry>,
     /// The entries of the previous generation, which are dropped when `current_generation` fills up again.
-    previous: HashMap<usize, SaveEntry>,
+    previous_generation: HashMap<usize, SaveHistoryEntry>,
     /// The size of `current_generation`: the number of attribute names in its entries, plus one for each
     /// entry.
-    current_name_count: usize,
+    current_generation_size: usize,
 }
 
-struct SaveEntry {
+struct SaveHistoryEntry {
     /// A value derived from the random seed of the record's hash map. It distinguishes the record from a
     /// later one at the same memory address.
     hasher_seed: u64,
@@ -48,26 +48,26 @@ struct SaveEntry {
 impl SaveHistory {
     /// Returns the value hashes from the record's last save, or `None` if no save of the record is
     /// remembered.
-    pub(super) fn last_saved(&self, record: &Record) -> Option<Arc<SessionFingerprint>> {
+    pub(super) fn last_saved_fingerprint(&self, record: &Record) -> Option<Arc<SessionFingerprint>> {
         let generations = self.0.lock();
-        let place = record_address(record);
+        let address = record_address(record);
         let seed = hasher_seed(record);
-        let mut entries = [&generations.current, &generations.previous]
+        let mut entries = [&generations.current_generation, &generations.previous_generation]
             .into_iter()
-            .filter_map(|generations| generations.get(&place));
+            .filter_map(|generations| generations.get(&address));
         entries.find(|entry| entry.hasher_seed == seed).map(|entry| Arc::clone(&entry.fingerprint))
     }
 
     /// Remembers the value hashes of a record that was just saved, for comparison at its next save.
     pub(super) fn record_save(&self, record: &Record, fingerprint: SessionFingerprint) {
         let mut generations = self.0.lock();
-        generations.current_name_count += 1 + fingerprint.len();
-        let entry = SaveEntry { hasher_seed: hasher_seed(record), fingerprint: Arc::new(fingerprint) };
+        generations.current_generation_size += 1 + fingerprint.len();
+        let entry = SaveHistoryEntry { hasher_seed: hasher_seed(record), fingerprint: Arc::new(fingerprint) };
         generations.remove(record_address(record));
-        generations.current.insert(record_address(record), entry);
-        if generations.current_name_count > NAMES_PER_GENERATION_MAX {
-            generations.previous = std::mem::take(&mut generations.current);
-            generations.current_name_count = 0;
+        generations.current_generation.insert(record_address(record), entry);
+        if generations.current_generation_size > ATTRIBUTE_NAMES_PER_GENERATION_MAX {
+            generations.previous_generation = std::mem::take(&mut generations.current_generation);
+            generations.current_generation_size = 0;
         }
     }
 
@@ -78,12 +78,12 @@ impl SaveHistory {
     }
 }
 
-impl SaveGenerations {
+impl SaveHistoryGenerations {
     fn remove(&mut self, address: usize) {
-        if let Some(entry) = self.current.remove(&address) {
-            self.current_name_count -= 1 + entry.fingerprint.len();
+        if let Some(entry) = self.current_generation.remove(&address) {
+            self.current_generation_size -= 1 + entry.fingerprint.len();
         }
-        self.previous.remove(&address);
+        self.previous_generation.remove(&address);
     }
 }
 
@@ -112,39 +112,43 @@ mod tests {
 
     fn entry_count(history: &SaveHistory) -> usize {
         let generations = history.0.lock();
-        generations.current.len() + generations.previous.len()
+        generations.current_generation.len() + generations.previous_generation.len()
     }
 
     #[test]
     fn entry_does_not_match_new_record_at_same_address() {
         let history = SaveHistory::default();
         let mut slot = Box::new(record_with_keys(1));
-        assert_eq!(history.last_saved(&slot), None);
+        assert_eq!(history.last_saved_fingerprint(&slot), None);
         for _ in 0..3 {
             history.record_save(&slot, SessionFingerprint::new(&slot.data, 1));
-            assert_eq!(history.last_saved(&slot).as_deref(), Some(&SessionFingerprint::new(&slot.data, 1)));
+            assert_eq!(
+                history.last_saved_fingerprint(&slot).as_deref(),
+                Some(&SessionFingerprint::new(&slot.data, 1))
+            );
             slot.data.clear();
-            assert!(history.last_saved(&slot).is_some(), "cleared, it is the same record");
+            assert!(history.last_saved_fingerprint(&slot).is_some(), "cleared, it is the same record");
             *slot = record_with_keys(2);
-            assert_eq!(history.last_saved(&slot), None, "another request's");
+            assert_eq!(history.last_saved_fingerprint(&slot), None, "another request's");
         }
         assert_eq!(entry_count(&history), 1);
         history.remove(&slot);
-        assert_eq!((entry_count(&history), history.0.lock().current_name_count), (0, 0));
+        assert_eq!((entry_count(&history), history.0.lock().current_generation_size), (0, 0));
     }
 
     #[test]
     fn history_is_bounded_and_keeps_active_requests() {
         let history = SaveHistory::default();
         let slow: Box<Record> = Box::new(record_with_keys(3));
-        let others: Vec<Record> = (0..NAMES_PER_GENERATION_MAX).map(|_| record_with_keys(1)).collect();
-        for other in others.chunks(NAMES_PER_GENERATION_MAX / 4) {
+        let others: Vec<Record> =
+            (0..ATTRIBUTE_NAMES_PER_GENERATION_MAX).map(|_| record_with_keys(1)).collect();
+        for other in others.chunks(ATTRIBUTE_NAMES_PER_GENERATION_MAX / 4) {
             history.record_save(&slow, SessionFingerprint::new(&slow.data, 1));
             other
                 .iter()
                 .for_each(|other| history.record_save(other, SessionFingerprint::new(&other.data, 1)));
-            assert!(history.last_saved(&slow).is_some());
-            assert!(entry_count(&history) <= NAMES_PER_GENERATION_MAX, "{}", entry_count(&history));
+            assert!(history.last_saved_fingerprint(&slow).is_some());
+            assert!(entry_count(&history) <= ATTRIBUTE_NAMES_PER_GENERATION_MAX, "{}", entry_count(&history));
         }
     }
 }

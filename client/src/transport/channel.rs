@@ -14,8 +14,8 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 use super::connector::{Connection, Connector};
-use super::identity::ExpectedIdentity;
-use super::tls::Credentials;
+use super::identity::ExpectedNodeIdentity;
+use super::tls::TlsCredentials;
 use crate::config::{ClientConfig, ConfigError, TlsConfig};
 
 /// How long a connection may be idle before the client sends an HTTP/2 keepalive ping.
@@ -26,12 +26,12 @@ const HEADER_LIST_BYTES_MAX: u32 = 16 << 10;
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
-type SecureStream = TlsStream<Box<dyn Connection>>;
+type TlsConnection = TlsStream<Box<dyn Connection>>;
 
 /// Creates mTLS gRPC channels to nodes.
 pub(crate) struct Dialer {
     connector: Arc<dyn Connector>,
-    credentials: Arc<RwLock<Arc<Credentials>>>,
+    credentials: Arc<RwLock<Arc<TlsCredentials>>>,
     cluster_id: String,
     connect_timeout: Duration,
     address_overrides: BTreeMap<String, String>,
@@ -45,7 +45,7 @@ impl Dialer {
     pub(crate) fn new(config: &ClientConfig, connector: Arc<dyn Connector>) -> Result<Self, ConfigError> {
         Ok(Self {
             connector,
-            credentials: Arc::new(RwLock::new(Arc::new(Credentials::parse(&config.tls)?))),
+            credentials: Arc::new(RwLock::new(Arc::new(TlsCredentials::parse(&config.tls)?))),
             cluster_id: config.cluster_id.clone(),
             connect_timeout: Duration::from_millis(config.connect_timeout_ms.into()),
             address_overrides: config.address_overrides.clone(),
@@ -57,16 +57,16 @@ impl Dialer {
     /// # Errors
     /// Fails if a certificate or the key is invalid. The previous certificates then stay in use.
     pub(crate) fn reload_credentials(&self, tls: &TlsConfig) -> Result<(), ConfigError> {
-        let renewed = Arc::new(Credentials::parse(tls)?);
+        let renewed = Arc::new(TlsCredentials::parse(tls)?);
         *self.credentials.write() = renewed;
         Ok(())
     }
 
     /// Returns a channel that connects on first use and reconnects after a failure. If `region_and_name` is
     /// set, the server's certificate must name that node.
-    pub(crate) fn channel(&self, address: &str, region_and_name: Option<(String, String)>) -> Channel {
+    pub(crate) fn create_channel(&self, address: &str, region_and_name: Option<(String, String)>) -> Channel {
         let target = self.address_overrides.get(address).map_or(address, String::as_str).to_owned();
-        let expected = ExpectedIdentity { cluster_id: self.cluster_id.clone(), region_and_name };
+        let expected = ExpectedNodeIdentity { cluster_id: self.cluster_id.clone(), region_and_name };
         let connector = self.connector.clone();
         let timeout = self.connect_timeout;
         let credentials = self.credentials.clone();
@@ -91,7 +91,7 @@ async fn connect_tls(
     connector: &dyn Connector,
     tls: &TlsConnector,
     target: &str,
-) -> io::Result<SecureStream> {
+) -> io::Result<TlsConnection> {
     let stream = connector.connect(target).await?;
     tls.connect(server_name(target), stream).await
 }

@@ -6,14 +6,14 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// The identity that a node's certificate must have for the client to accept the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ExpectedIdentity {
+pub(crate) struct ExpectedNodeIdentity {
     /// The cluster that the node must belong to.
     pub(crate) cluster_id: String,
     /// The region and name that the node must have, or `None` to accept any node in the cluster.
     pub(crate) region_and_name: Option<(String, String)>,
 }
 
-impl ExpectedIdentity {
+impl ExpectedNodeIdentity {
     /// Checks that a DER-encoded certificate has the expected identity.
     ///
     /// # Errors
@@ -60,9 +60,9 @@ fn subject_alt_name_uris(certificate: &[u8]) -> Result<Vec<String>, String> {
 mod tests {
     use super::*;
 
-    fn expected_identity(region_and_name: Option<(&str, &str)>) -> ExpectedIdentity {
+    fn expected_identity(region_and_name: Option<(&str, &str)>) -> ExpectedNodeIdentity {
         let region_and_name = region_and_name.map(|(region, name)| (region.to_owned(), name.to_owned()));
-        ExpectedIdentity { cluster_id: "dev".into(), region_and_name }
+        ExpectedNodeIdentity { cluster_id: "dev".into(), region_and_name }
     }
 
     #[test]

@@ -12,22 +12,23 @@ impl Watch {
     /// node.
     pub(super) fn open_missing_streams(&mut self) {
         let mut by_node: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
-        for partition in &self.unassigned_partitions {
-            if let Some(node) =
-                self.inner.choose_feed_node(self.routing_partition(*partition), &self.failures_by_node)
-            {
+        for partition in &self.partitions_without_stream {
+            if let Some(node) = self.client.choose_feed_node(
+                self.partition_for_node_selection(*partition),
+                &self.stream_failures_by_node,
+            ) {
                 by_node.entry(node).or_default().push(*partition);
             }
         }
         for (node, partitions) in by_node {
-            let Some((name, client)) = self.inner.feed_client_at(node) else { continue };
-            self.unassigned_partitions.retain(|partition| !partitions.contains(partition));
-            let request = self.watch_request_for(&partitions);
+            let Some((name, client)) = self.client.feed_client_at(node) else { continue };
+            self.partitions_without_stream.retain(|partition| !partitions.contains(partition));
+            let request = self.build_watch_request(&partitions);
             self.node_streams.push(open_node_stream(name, client, request));
         }
-        if !self.unassigned_partitions.is_empty() {
+        if !self.partitions_without_stream.is_empty() {
             // The layout has no replica for these partitions. Retry later, when a new layout may have one.
-            self.retry_at = crate::runtime::now()
+            self.resubscribe_at = crate::runtime::now()
                 + std::time::Duration::from_millis(super::RESUBSCRIBE_BACKOFF_MS_MAX.into());
         }
     }
@@ -38,15 +39,15 @@ impl Watch {
     /// When watching a single session, a replica of that session also serves the global partition, which
     /// carries logouts by principal. Such a node knows the session's principal, so it can report the logouts
     /// that affect the session.
-    fn routing_partition(&self, partition: u32) -> u32 {
-        if self.request.session_id.is_empty() {
+    fn partition_for_node_selection(&self, partition: u32) -> u32 {
+        if self.request_template.session_id.is_empty() {
             return partition;
         }
         // The global partition has the highest number, so the first partition is the session's.
-        self.partitions.first().copied().unwrap_or(partition)
+        self.watched_partitions.first().copied().unwrap_or(partition)
     }
 
-    fn watch_request_for(&self, partitions: &[u32]) -> pb::WatchRequest {
+    fn build_watch_request(&self, partitions: &[u32]) -> pb::WatchRequest {
         let resume_cursor = |partition: &u32| {
             let cursor = self.received_cursors.get(partition)?.clone();
             Some(pb::PartitionCursor { partition: *partition, cursor })
@@ -54,7 +55,7 @@ impl Watch {
         pb::WatchRequest {
             partitions: partitions.to_vec(),
             cursors: partitions.iter().filter_map(resume_cursor).collect(),
-            ..self.request.clone()
+            ..self.request_template.clone()
         }
     }
 }

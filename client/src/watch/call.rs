@@ -20,7 +20,7 @@ use crate::runtime;
 pub struct WatchCall<'c> {
     client: &'c Client,
     request: pb::WatchRequest,
-    cursor: WatchCursor,
+    resume_cursor: WatchCursor,
     timeout_ms: u32,
 }
 
@@ -28,7 +28,7 @@ impl<'c> WatchCall<'c> {
     pub(crate) fn new(client: &'c Client, namespace: &str) -> Self {
         let request = pb::WatchRequest { namespace: namespace.to_owned(), ..pb::WatchRequest::default() };
         let timeout_ms = client.inner.config.request_timeout_ms;
-        Self { client, request, cursor: WatchCursor::default(), timeout_ms }
+        Self { client, request, resume_cursor: WatchCursor::default(), timeout_ms }
     }
 
     /// Limits the feed to the sessions of one principal (a user or machine). If a node does not know a
@@ -67,7 +67,7 @@ impl<'c> WatchCall<'c> {
     /// Resumes the feed at a position saved from an earlier subscription. By default, the feed starts from
     /// now.
     pub fn from_cursor(mut self, cursor: WatchCursor) -> Self {
-        self.cursor = cursor;
+        self.resume_cursor = cursor;
         self
     }
 
@@ -79,41 +79,41 @@ impl<'c> WatchCall<'c> {
     }
 
     async fn send(self) -> Result<Watch, Error> {
-        let inner = self.client.inner.clone();
-        let mut partitions: BTreeSet<u32> = match self.request.session_id.as_str() {
-            "" => inner.session_partitions(),
-            id => inner
-                .partition_of(RouteTarget::for_session(&self.request.namespace, id))
+        let client = self.client.inner.clone();
+        let mut watched_partitions: BTreeSet<u32> = match self.request.session_id.as_str() {
+            "" => client.session_partitions(),
+            id => client
+                .partition_for_target(RouteTarget::for_session(&self.request.namespace, id))
                 .into_iter()
                 .collect(),
         };
-        if partitions.is_empty() {
+        if watched_partitions.is_empty() {
             return Err(Error::unavailable("the layout has no partitions yet"));
         }
         // Also watch the global partition, which carries revocations by principal or namespace.
-        partitions.insert(inner.partition_count());
+        watched_partitions.insert(client.session_partition_count());
         let cursors: BTreeMap<_, _> = self
-            .cursor
-            .into_partitions()
+            .resume_cursor
+            .into_positions_by_partition()
             .into_iter()
-            .filter(|(partition, _)| partitions.contains(partition))
+            .filter(|(partition, _)| watched_partitions.contains(partition))
             .collect();
         let mut watch = Watch {
-            inner,
-            request: self.request,
-            unassigned_partitions: partitions.clone(),
-            partitions,
+            client,
+            request_template: self.request,
+            partitions_without_stream: watched_partitions.clone(),
+            watched_partitions,
             received_cursors: cursors.clone(),
             delivered_cursors: cursors,
-            started_partitions: BTreeSet::new(),
+            confirmed_partitions: BTreeSet::new(),
             node_streams: SelectAll::new(),
-            retry_at: runtime::now(),
-            failures_by_node: BTreeMap::new(),
+            resubscribe_at: runtime::now(),
+            stream_failures_by_node: BTreeMap::new(),
             buffered_messages: VecDeque::new(),
             has_ended: false,
         };
         let timeout = Duration::from_millis(self.timeout_ms.max(1).into());
-        match tokio::time::timeout(timeout, watch.wait_until_started()).await {
+        match tokio::time::timeout(timeout, watch.wait_until_subscribed()).await {
             Ok(started) => started.map(|()| watch),
             Err(_) => Err(Error::DeadlineExceeded),
         }

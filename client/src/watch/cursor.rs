@@ -8,7 +8,7 @@ use prost::Message;
 use sojourn_proto::feed::v1 as pb;
 use thiserror::Error;
 
-const FORMAT_VERSION: u8 = 1;
+const CURSOR_FORMAT_VERSION: u8 = 1;
 
 /// The maximum size of a serialized cursor that is accepted, in bytes.
 const CURSOR_BYTES_MAX: usize = 64 << 20;
@@ -17,7 +17,7 @@ const CURSOR_BYTES_MAX: usize = 64 << 20;
 /// valid at every node in every region of the cluster.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct WatchCursor {
-    partitions: BTreeMap<u32, Bytes>,
+    positions_by_partition: BTreeMap<u32, Bytes>,
 }
 
 /// The error from decoding bytes that are not a valid cursor.
@@ -26,12 +26,12 @@ pub struct WatchCursor {
 pub struct CursorError;
 
 impl WatchCursor {
-    pub(super) fn new(partitions: BTreeMap<u32, Bytes>) -> Self {
-        Self { partitions }
+    pub(super) fn new(positions_by_partition: BTreeMap<u32, Bytes>) -> Self {
+        Self { positions_by_partition }
     }
 
-    pub(super) fn into_partitions(self) -> BTreeMap<u32, Bytes> {
-        self.partitions
+    pub(super) fn into_positions_by_partition(self) -> BTreeMap<u32, Bytes> {
+        self.positions_by_partition
     }
 
     /// Serializes the cursor, for storage in a file or database.
@@ -41,8 +41,8 @@ impl WatchCursor {
             partition: *partition,
             cursor: cursor.clone(),
         };
-        let cursors = self.partitions.iter().map(cursor).collect();
-        let mut bytes = vec![FORMAT_VERSION];
+        let cursors = self.positions_by_partition.iter().map(cursor).collect();
+        let mut bytes = vec![CURSOR_FORMAT_VERSION];
         // Encoding fails only if the buffer is full, and a `Vec` grows as needed.
         let _ = pb::WatchEvents { cursors, events: Vec::new() }.encode(&mut bytes);
         bytes.into()
@@ -55,19 +55,19 @@ impl WatchCursor {
     /// Fails if the bytes are not a cursor.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CursorError> {
         let content =
-            bytes.strip_prefix(&[FORMAT_VERSION]).filter(|content| content.len() <= CURSOR_BYTES_MAX);
+            bytes.strip_prefix(&[CURSOR_FORMAT_VERSION]).filter(|content| content.len() <= CURSOR_BYTES_MAX);
         let message = pb::WatchEvents::decode(content.ok_or(CursorError)?).map_err(|_| CursorError)?;
         if !message.events.is_empty() {
             return Err(CursorError);
         }
         let cursors = message.cursors.into_iter();
-        Ok(Self { partitions: cursors.map(|entry| (entry.partition, entry.cursor)).collect() })
+        Ok(Self { positions_by_partition: cursors.map(|entry| (entry.partition, entry.cursor)).collect() })
     }
 }
 
 impl fmt::Debug for WatchCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "WatchCursor({} partitions)", self.partitions.len())
+        write!(f, "WatchCursor({} partitions)", self.positions_by_partition.len())
     }
 }
 

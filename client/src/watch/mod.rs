@@ -35,24 +35,24 @@ const RESUBSCRIBE_BACKOFF_MS_MAX: u32 = 2_000;
 /// logs when it continues. If a stream fails, the feed resumes from the same position, at another node if
 /// necessary.
 pub struct Watch {
-    inner: Arc<ClientInner>,
-    request: pb::WatchRequest,
+    client: Arc<ClientInner>,
+    request_template: pb::WatchRequest,
     /// All partitions that this subscription covers.
-    partitions: BTreeSet<u32>,
+    watched_partitions: BTreeSet<u32>,
     /// The latest feed position received for each partition, from which a new stream resumes. It may be ahead
     /// of `delivered_cursors`, because it also covers the events in `buffered_messages`.
     received_cursors: BTreeMap<u32, Bytes>,
     /// For each partition, the feed position after the last event that was returned to the caller.
     delivered_cursors: BTreeMap<u32, Bytes>,
     /// The partitions whose subscription a node has confirmed by sending a first cursor.
-    started_partitions: BTreeSet<u32>,
+    confirmed_partitions: BTreeSet<u32>,
     node_streams: SelectAll<BoxStream<'static, NodeStreamEvent>>,
     /// The partitions that have no open stream. They are resubscribed at `resubscribe_at`.
-    unassigned_partitions: BTreeSet<u32>,
-    retry_at: Instant,
+    partitions_without_stream: BTreeSet<u32>,
+    resubscribe_at: Instant,
     /// The number of stream failures at each node since that node last sent a message, keyed by
     /// `region/name`.
-    failures_by_node: BTreeMap<String, u32>,
+    stream_failures_by_node: BTreeMap<String, u32>,
     buffered_messages: VecDeque<pb::WatchEvents>,
     has_ended: bool,
 }
@@ -67,7 +67,7 @@ impl Watch {
     pub async fn next(&mut self) -> Option<Result<Vec<WatchEvent>, Error>> {
         loop {
             if let Some(message) = self.buffered_messages.pop_front() {
-                self.mark_delivered(message.cursors);
+                self.advance_delivered_cursors(message.cursors);
                 let events: Vec<WatchEvent> =
                     message.events.into_iter().filter_map(WatchEvent::from_wire).collect();
                 if !events.is_empty() {
@@ -78,7 +78,7 @@ impl Watch {
             if self.has_ended {
                 return None;
             }
-            if let Err(error) = self.process_next_event().await {
+            if let Err(error) = self.process_next_stream_event().await {
                 self.has_ended = true;
                 return Some(Err(error));
             }
@@ -101,31 +101,31 @@ impl Watch {
     }
 
     /// Waits until a node has confirmed the subscription for every partition.
-    async fn wait_until_started(&mut self) -> Result<(), Error> {
-        while !self.started_partitions.is_superset(&self.partitions) {
-            self.process_next_event().await?;
+    async fn wait_until_subscribed(&mut self) -> Result<(), Error> {
+        while !self.confirmed_partitions.is_superset(&self.watched_partitions) {
+            self.process_next_stream_event().await?;
         }
         Ok(())
     }
 
     /// Opens streams for the partitions that have none, once `resubscribe_at` has passed. Then waits for one
     /// message or failure from a stream, or until the next attempt to resubscribe.
-    async fn process_next_event(&mut self) -> Result<(), Error> {
-        if !self.unassigned_partitions.is_empty() && runtime::now() >= self.retry_at {
+    async fn process_next_stream_event(&mut self) -> Result<(), Error> {
+        if !self.partitions_without_stream.is_empty() && runtime::now() >= self.resubscribe_at {
             self.open_missing_streams();
         }
         let event = tokio::select! {
             Some(event) = self.node_streams.next(), if !self.node_streams.is_empty() => event,
-            () = tokio::time::sleep_until(self.retry_at), if !self.unassigned_partitions.is_empty() => return Ok(()),
+            () = tokio::time::sleep_until(self.resubscribe_at), if !self.partitions_without_stream.is_empty() => return Ok(()),
             else => {
-                self.unassigned_partitions = self.partitions.clone();
+                self.partitions_without_stream = self.watched_partitions.clone();
                 return Ok(());
             }
         };
         match event {
-            NodeStreamEvent::Message { node, message } => {
-                self.failures_by_node.remove(&node);
-                self.started_partitions.extend(message.cursors.iter().map(|cursor| cursor.partition));
+            NodeStreamEvent::Message { node_label: node, message } => {
+                self.stream_failures_by_node.remove(&node);
+                self.confirmed_partitions.extend(message.cursors.iter().map(|cursor| cursor.partition));
                 let cursors = message.cursors.iter();
                 self.received_cursors.extend(cursors.map(|cursor| (cursor.partition, cursor.cursor.clone())));
                 self.buffered_messages.push_back(message);
@@ -134,25 +134,25 @@ impl Watch {
             // Only a permanent rejection ends the feed. After any other error, the client resubscribes
             // indefinitely.
             NodeStreamEvent::Failed { error, .. } if is_permanent_rejection(&error) => Err(error),
-            NodeStreamEvent::Failed { node, partitions, error } => {
+            NodeStreamEvent::Failed { node_label: node, partitions, error } => {
                 tracing::debug!(%error, node, partitions = partitions.len(), "feed failed; reconnecting");
-                self.unassigned_partitions.extend(partitions);
-                let failures = self.failures_by_node.entry(node).or_default();
+                self.partitions_without_stream.extend(partitions);
+                let failures = self.stream_failures_by_node.entry(node).or_default();
                 *failures = failures.saturating_add(1);
-                self.retry_at =
-                    runtime::now() + self.inner.backoff(RESUBSCRIBE_BACKOFF_MS_MAX).delay_after(*failures);
+                self.resubscribe_at = runtime::now()
+                    + self.client.backoff(RESUBSCRIBE_BACKOFF_MS_MAX).delay_after_attempt(*failures);
                 Ok(())
             }
         }
     }
 
-    fn mark_delivered(&mut self, cursors: Vec<pb::PartitionCursor>) {
+    fn advance_delivered_cursors(&mut self, cursors: Vec<pb::PartitionCursor>) {
         self.delivered_cursors.extend(cursors.into_iter().map(|entry| (entry.partition, entry.cursor)));
     }
 }
 
 impl fmt::Debug for Watch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Watch").field("partitions", &self.partitions.len()).finish_non_exhaustive()
+        f.debug_struct("Watch").field("partitions", &self.watched_partitions.len()).finish_non_exhaustive()
     }
 }

@@ -13,14 +13,14 @@ pub(super) enum NodeStreamEvent {
     /// The node sent a batch of events and cursors.
     Message {
         /// The node that sent the message, as `region/name`.
-        node: String,
+        node_label: String,
         /// The events, and the feed position that each partition has reached.
         message: pb::WatchEvents,
     },
     /// The stream failed or was closed. This is the stream's last item.
     Failed {
         /// The node whose stream failed, as `region/name`.
-        node: String,
+        node_label: String,
         /// The partitions that the stream covered.
         partitions: Vec<u32>,
         /// The cause of the failure.
@@ -28,7 +28,7 @@ pub(super) enum NodeStreamEvent {
     },
 }
 
-enum StreamState {
+enum NodeStreamState {
     NotStarted(FeedServiceClient<Channel>, pb::WatchRequest),
     Open(Streaming<pb::WatchEvents>),
     Closed,
@@ -42,33 +42,37 @@ pub(super) fn open_node_stream(
     request: pb::WatchRequest,
 ) -> BoxStream<'static, NodeStreamEvent> {
     let partitions = request.partitions.clone();
-    let messages = futures::stream::unfold(StreamState::NotStarted(client, request), |state| async move {
-        let mut messages = match state {
-            StreamState::NotStarted(mut client, request) => match client.watch(request).await {
-                Ok(response) => response.into_inner(),
-                Err(status) => return Some((Err(from_unary_failure(&status)), StreamState::Closed)),
-            },
-            StreamState::Open(messages) => messages,
-            StreamState::Closed => return None,
-        };
-        match messages.message().await {
-            Ok(Some(message)) => Some((Ok(message), StreamState::Open(messages))),
-            Ok(None) => {
-                Some((Err(Error::unavailable("the node closed the change feed")), StreamState::Closed))
+    let messages =
+        futures::stream::unfold(NodeStreamState::NotStarted(client, request), |state| async move {
+            let mut messages = match state {
+                NodeStreamState::NotStarted(mut client, request) => match client.watch(request).await {
+                    Ok(response) => response.into_inner(),
+                    Err(status) => return Some((Err(from_unary_failure(&status)), NodeStreamState::Closed)),
+                },
+                NodeStreamState::Open(messages) => messages,
+                NodeStreamState::Closed => return None,
+            };
+            match messages.message().await {
+                Ok(Some(message)) => Some((Ok(message), NodeStreamState::Open(messages))),
+                Ok(None) => Some((
+                    Err(Error::unavailable("the node closed the change feed")),
+                    NodeStreamState::Closed,
+                )),
+                Err(status) => Some((Err(from_unary_failure(&status)), NodeStreamState::Closed)),
             }
-            Err(status) => Some((Err(from_unary_failure(&status)), StreamState::Closed)),
-        }
-    });
-    tag_with_node(messages, node, partitions).boxed()
+        });
+    into_node_stream_events(messages, node, partitions).boxed()
 }
 
-fn tag_with_node(
+fn into_node_stream_events(
     messages: impl Stream<Item = Result<pb::WatchEvents, Error>> + Send,
     node: String,
     partitions: Vec<u32>,
 ) -> impl Stream<Item = NodeStreamEvent> + Send {
     messages.map(move |message| match message {
-        Ok(message) => NodeStreamEvent::Message { node: node.clone(), message },
-        Err(error) => NodeStreamEvent::Failed { node: node.clone(), partitions: partitions.clone(), error },
+        Ok(message) => NodeStreamEvent::Message { node_label: node.clone(), message },
+        Err(error) => {
+            NodeStreamEvent::Failed { node_label: node.clone(), partitions: partitions.clone(), error }
+        }
     })
 }

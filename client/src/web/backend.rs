@@ -1,6 +1,6 @@
 //! The requests that the web layer sends to nodes to load, save, rotate and revoke sessions.
 
-use super::background::BackgroundWrites;
+use super::background::BackgroundWriteRunner;
 use super::config::{SessionConfig, WriteLevel};
 use super::cookie::CookiePayload;
 use super::state::LiveSession;
@@ -10,33 +10,33 @@ use crate::model::{CausalToken, Changes, Created, Read, Rotated, Updated};
 
 /// The revocation reason for a session that was replaced, because a different user logged in from the same
 /// browser.
-const REASON_REPLACED: &str = "replaced";
+const REVOCATION_REASON_REPLACED: &str = "replaced";
 /// The revocation reason for a new session whose ID was never sent to the browser.
-const REASON_UNUSED: &str = "unused";
-const REASON_LOGOUT: &str = "logout";
+const REVOCATION_REASON_UNUSED: &str = "unused";
+const REVOCATION_REASON_LOGOUT: &str = "logout";
 
 /// The longest time that an HTTP request is assumed to be in flight, in milliseconds. If a session ended more
 /// recently than this, the request may have been sent while the session was still valid.
-const IN_FLIGHT_WINDOW_MS: u64 = 60_000;
+const REQUEST_IN_FLIGHT_MS_MAX: u64 = 60_000;
 
 /// The result of looking up the session ID from a cookie.
-pub(super) enum SessionLookup {
+pub(super) enum SessionLookupResult {
     Live(Box<Read>),
-    Invalid(InvalidReason),
+    Invalid(InvalidSessionReason),
 }
 
 /// The reason why a cookie's session ID is not valid. If a request has several invalid cookies, the reason
 /// that is declared last in this enum takes precedence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum InvalidReason {
+pub(super) enum InvalidSessionReason {
     /// The session is unknown or has expired.
     NotFound,
     /// The session was revoked, or its ID was rotated, before the request was sent.
-    Ended,
+    EndedBeforeRequest,
     /// The session was revoked or its ID was rotated recently, possibly after the request was sent.
     EndedRecently,
     /// The session ID was just replaced, and the new ID may not have reached the browser yet.
-    Superseded,
+    IdJustReplaced,
 }
 
 /// Applies a `WriteLevel` to a request builder. Fields that are `None` follow the namespace's policy.
@@ -58,7 +58,7 @@ macro_rules! at_level {
 pub(super) struct SessionBackend {
     pub(super) client: Client,
     pub(super) config: std::sync::Arc<SessionConfig>,
-    pub(super) background_writes: BackgroundWrites,
+    pub(super) background_writes: BackgroundWriteRunner,
 }
 
 impl SessionBackend {
@@ -67,36 +67,38 @@ impl SessionBackend {
     /// The read first waits for the user's earlier writes, which the cookie's causal token identifies. If
     /// they do not arrive in time, it uses the state that the local region has. If the region does not have
     /// the session at all, returns an error, because the session may still be replicating.
-    pub(super) async fn look_up(&self, cookie: &CookiePayload) -> Result<SessionLookup, Error> {
-        let get = || self.client.get(&self.config.namespace, &cookie.id);
-        if cookie.token.as_bytes().is_empty() {
-            return self.classify_read(get().await);
+    pub(super) async fn look_up_session(&self, cookie: &CookiePayload) -> Result<SessionLookupResult, Error> {
+        let get = || self.client.get(&self.config.namespace, &cookie.session_id);
+        if cookie.causal_token.as_bytes().is_empty() {
+            return self.classify_read_result(get().await);
         }
-        match get().after(&cookie.token).timeout_ms(self.config.token_wait_ms).await {
+        match get().after(&cookie.causal_token).timeout_ms(self.config.token_wait_ms).await {
             // The causal token is not from this cluster, so read without it.
-            Err(Error::InvalidArgument(_)) => self.classify_read(get().await),
-            Err(wait_error) if may_succeed_without_token(&wait_error) => match get().await {
+            Err(Error::InvalidArgument(_)) => self.classify_read_result(get().await),
+            Err(wait_error) if may_succeed_without_causal_token(&wait_error) => match get().await {
                 Err(Error::NotFound) => Err(wait_error),
-                outcome => self.classify_read(outcome),
+                outcome => self.classify_read_result(outcome),
             },
-            outcome => self.classify_read(outcome),
+            outcome => self.classify_read_result(outcome),
         }
     }
 
-    fn classify_read(&self, outcome: Result<Read, Error>) -> Result<SessionLookup, Error> {
+    fn classify_read_result(&self, outcome: Result<Read, Error>) -> Result<SessionLookupResult, Error> {
         match outcome {
-            Ok(read) => Ok(SessionLookup::Live(Box::new(read))),
-            Err(error) if self.is_superseded(&error) => Ok(SessionLookup::Invalid(InvalidReason::Superseded)),
+            Ok(read) => Ok(SessionLookupResult::Live(Box::new(read))),
+            Err(error) if self.was_id_just_replaced(&error) => {
+                Ok(SessionLookupResult::Invalid(InvalidSessionReason::IdJustReplaced))
+            }
             Err(Error::NotFound | Error::InvalidArgument(_)) => {
-                Ok(SessionLookup::Invalid(InvalidReason::NotFound))
+                Ok(SessionLookupResult::Invalid(InvalidSessionReason::NotFound))
             }
             Err(error @ (Error::Revoked(_) | Error::Rotated(_))) => {
                 let is_recent =
-                    self.ms_since_invalidation(&error).is_none_or(|ago_ms| ago_ms < IN_FLIGHT_WINDOW_MS);
-                Ok(SessionLookup::Invalid(if is_recent {
-                    InvalidReason::EndedRecently
+                    self.ms_since_invalidation(&error).is_none_or(|ago_ms| ago_ms < REQUEST_IN_FLIGHT_MS_MAX);
+                Ok(SessionLookupResult::Invalid(if is_recent {
+                    InvalidSessionReason::EndedRecently
                 } else {
-                    InvalidReason::Ended
+                    InvalidSessionReason::EndedBeforeRequest
                 }))
             }
             Err(error) => Err(error),
@@ -105,13 +107,14 @@ impl SessionBackend {
 
     /// Returns true if `error` shows that the session ID was replaced so recently that the new ID may not
     /// have reached the browser.
-    pub(super) fn is_superseded(&self, error: &Error) -> bool {
+    pub(super) fn was_id_just_replaced(&self, error: &Error) -> bool {
         let is_replaced = match error {
             Error::AlreadyRotated(_) => return true,
             Error::Rotated(_) => true,
-            Error::Revoked(details) => {
-                details.metadata.get("revoke_reason").is_some_and(|reason| reason == REASON_REPLACED)
-            }
+            Error::Revoked(details) => details
+                .metadata
+                .get("revoke_reason")
+                .is_some_and(|reason| reason == REVOCATION_REASON_REPLACED),
             _ => false,
         };
         let grace_ms = u64::from(self.config.rotation_grace_ms);
@@ -130,7 +133,11 @@ impl SessionBackend {
     }
 
     /// Creates a session with a node-generated ID and the configured timeouts.
-    pub(super) async fn create(&self, changes: Changes, level: WriteLevel) -> Result<LiveSession, Error> {
+    pub(super) async fn create_session(
+        &self,
+        changes: Changes,
+        level: WriteLevel,
+    ) -> Result<LiveSession, Error> {
         let call = at_level!(self.client.create(&self.config.namespace).changes(changes), level);
         let call = match self.config.idle_timeout_ms {
             Some(timeout_ms) => call.idle_timeout_ms(timeout_ms),
@@ -140,33 +147,33 @@ impl SessionBackend {
             Some(timeout_ms) => call.absolute_timeout_ms(timeout_ms),
             None => call,
         };
-        let Created { id, session, token, .. } = call.await?;
-        Ok(LiveSession { id, token, session, id_replaced: false })
+        let Created { id, session, token: causal_token, .. } = call.await?;
+        Ok(LiveSession { id, causal_token, session, is_id_replaced: false })
     }
 
     /// Applies `changes` to a session that this request has read, and extends its idle timeout. The write
     /// carries the cookie's causal token, so that a replica that has not received the session waits for it
     /// instead of reporting it as unknown.
-    pub(super) async fn update(
+    pub(super) async fn update_session(
         &self,
         cookie: &CookiePayload,
         changes: Changes,
     ) -> Result<CausalToken, Error> {
-        let call = self.client.update(&self.config.namespace, &cookie.id, changes).touch();
-        let Updated { token, .. } = at_level!(call.after(&cookie.token), self.config.save).await?;
+        let call = self.client.update(&self.config.namespace, &cookie.session_id, changes).touch();
+        let Updated { token, .. } = at_level!(call.after(&cookie.causal_token), self.config.save).await?;
         Ok(token)
     }
 
     /// Extends a session's idle timeout. Gives up after `token_wait_ms`, because the user's next HTTP request
     /// will try again.
-    pub(super) async fn touch(&self, cookie: &CookiePayload) -> Result<(), Error> {
-        let call = self.client.touch(&self.config.namespace, &cookie.id).after(&cookie.token);
+    pub(super) async fn touch_session(&self, cookie: &CookiePayload) -> Result<(), Error> {
+        let call = self.client.touch(&self.config.namespace, &cookie.session_id).after(&cookie.causal_token);
         call.timeout_ms(self.config.token_wait_ms).await.map(drop)
     }
 
     /// Revokes a session at logout. Succeeds if the session has already ended.
     pub(super) async fn log_out(&self, cookie: &CookiePayload) -> Result<(), Error> {
-        match self.revoke(cookie, REASON_LOGOUT).await {
+        match self.revoke_session(cookie, REVOCATION_REASON_LOGOUT).await {
             Err(Error::NotFound | Error::Revoked(_)) => Ok(()),
             outcome => outcome,
         }
@@ -175,9 +182,9 @@ impl SessionBackend {
     /// Revokes the session of a further cookie that the browser sent under the same name, if that session is
     /// live. A session that cannot be read is skipped, because this request was not using it.
     pub(super) async fn log_out_if_live(&self, cookie: &CookiePayload) -> Result<(), Error> {
-        match self.look_up(cookie).await {
-            Ok(SessionLookup::Live(_)) => self.log_out(cookie).await,
-            Ok(SessionLookup::Invalid(_)) | Err(_) => Ok(()),
+        match self.look_up_session(cookie).await {
+            Ok(SessionLookupResult::Live(_)) => self.log_out(cookie).await,
+            Ok(SessionLookupResult::Invalid(_)) | Err(_) => Ok(()),
         }
     }
 
@@ -188,47 +195,56 @@ impl SessionBackend {
         old: &CookiePayload,
         changes: Changes,
     ) -> Result<Rotated, Error> {
-        let call = self.client.rotate(&self.config.namespace, &old.id).changes(changes).touch();
-        at_level!(call.after(&old.token), self.config.login).return_session().await
+        let call = self.client.rotate(&self.config.namespace, &old.session_id).changes(changes).touch();
+        at_level!(call.after(&old.causal_token), self.config.login).return_session().await
     }
 
     /// Rotates a session's ID and applies changes in one atomic write. The old ID stays valid for
     /// `rotation_grace_ms`.
-    pub(super) async fn rotate(&self, old: &CookiePayload, changes: Changes) -> Result<Rotated, Error> {
-        let call = self.client.rotate(&self.config.namespace, &old.id).changes(changes).touch();
-        at_level!(call.after(&old.token), self.config.save).grace_ms(self.config.rotation_grace_ms).await
+    pub(super) async fn rotate_with_grace_period(
+        &self,
+        old: &CookiePayload,
+        changes: Changes,
+    ) -> Result<Rotated, Error> {
+        let call = self.client.rotate(&self.config.namespace, &old.session_id).changes(changes).touch();
+        at_level!(call.after(&old.causal_token), self.config.save)
+            .grace_ms(self.config.rotation_grace_ms)
+            .await
     }
 
     /// Creates a session for a login. If `old` is set, also revokes that session, which belongs to the
     /// previous user. Returns the new session only once `old` has ended.
-    pub(super) async fn replace_session(
+    pub(super) async fn create_login_session(
         &self,
         old: Option<&CookiePayload>,
         changes: Changes,
     ) -> Result<LiveSession, Error> {
-        let new = self.create(changes, self.config.login).await?;
+        let new = self.create_session(changes, self.config.login).await?;
         let Some(old) = old else { return Ok(new) };
-        match self.revoke(old, REASON_REPLACED).await {
+        match self.revoke_session(old, REVOCATION_REASON_REPLACED).await {
             // A partial success is enough, because a revocation is permanent once any replica has applied it.
             Ok(()) | Err(Error::Partial(_)) => Ok(new),
             Err(error) if error.is_gone() => Ok(new),
             Err(error) => {
-                let unused = CookiePayload { id: new.id, token: new.token };
+                let unused = CookiePayload { session_id: new.id, causal_token: new.causal_token };
                 // If this also fails, the session simply expires. Its ID was never sent to the browser.
-                let _ = self.revoke(&unused, REASON_UNUSED).await;
+                let _ = self.revoke_session(&unused, REVOCATION_REASON_UNUSED).await;
                 Err(error)
             }
         }
     }
 
-    async fn revoke(&self, cookie: &CookiePayload, reason: &str) -> Result<(), Error> {
-        let call = self.client.revoke(&self.config.namespace, &cookie.id, reason).after(&cookie.token);
+    async fn revoke_session(&self, cookie: &CookiePayload, reason: &str) -> Result<(), Error> {
+        let call = self
+            .client
+            .revoke(&self.config.namespace, &cookie.session_id, reason)
+            .after(&cookie.causal_token);
         at_level!(call, self.config.logout).await.map(drop)
     }
 }
 
 /// Returns true if a read that failed while waiting for a causal token's writes might succeed without the
 /// token.
-fn may_succeed_without_token(error: &Error) -> bool {
+fn may_succeed_without_causal_token(error: &Error) -> bool {
     matches!(error, Error::NotYet(_) | Error::DeadlineExceeded) || error.is_retryable()
 }

@@ -14,37 +14,40 @@ use crate::runtime;
 
 /// The maximum number of concurrent background writes. Further writes run inline, and are canceled with their
 /// request.
-const BACKGROUND_WRITES_MAX: u32 = 4_096;
+const CONCURRENT_BACKGROUND_WRITES_MAX: u32 = 4_096;
 
 /// How long a background write may continue after its HTTP request was canceled. The write's requests to
 /// nodes also have their own timeouts.
-const DETACHED_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT_AFTER_CANCEL: Duration = Duration::from_secs(30);
 
 /// Runs and tracks a bounded number of background writes. Clones share the same limit.
 #[derive(Clone)]
-pub(super) struct BackgroundWrites {
-    permits: Arc<Semaphore>,
-    writes_max: u32,
+pub(super) struct BackgroundWriteRunner {
+    write_permits: Arc<Semaphore>,
+    concurrent_writes_max: u32,
 }
 
-impl BackgroundWrites {
+impl BackgroundWriteRunner {
     pub(super) fn new() -> Self {
-        Self::with_capacity(BACKGROUND_WRITES_MAX)
+        Self::with_capacity(CONCURRENT_BACKGROUND_WRITES_MAX)
     }
 
-    fn with_capacity(writes_max: u32) -> Self {
-        Self { permits: Arc::new(Semaphore::new(writes_max as usize)), writes_max }
+    fn with_capacity(concurrent_writes_max: u32) -> Self {
+        Self {
+            write_permits: Arc::new(Semaphore::new(concurrent_writes_max as usize)),
+            concurrent_writes_max,
+        }
     }
 
     /// Runs a write in its own task and waits for the result. The write continues if this future is dropped.
-    pub(super) async fn run(
+    pub(super) async fn spawn_and_wait(
         &self,
         write: impl Future<Output = Result<(), WebError>> + Send + 'static,
     ) -> Result<(), WebError> {
-        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else { return write.await };
+        let Ok(permit) = Arc::clone(&self.write_permits).try_acquire_owned() else { return write.await };
         let (mut result_tx, result_rx) = oneshot::channel();
         let task = async move {
-            let _room = permit;
+            let _permit = permit;
             let result = tokio::select! {
                 biased;
                 result = write => Some(result),
@@ -63,7 +66,7 @@ impl BackgroundWrites {
     pub(super) async fn wait_until_idle(&self) {
         // Each write holds a permit, so acquiring all permits waits for all writes. It cannot fail, because
         // the semaphore is never closed.
-        drop(self.permits.acquire_many(self.writes_max).await);
+        drop(self.write_permits.acquire_many(self.concurrent_writes_max).await);
     }
 }
 
@@ -71,7 +74,7 @@ impl BackgroundWrites {
 /// `WRITE_TIMEOUT_AFTER_CANCEL`.
 async fn timeout_after_cancel<T>(result_tx: &mut oneshot::Sender<T>) {
     result_tx.closed().await;
-    tokio::time::sleep(DETACHED_WRITE_TIMEOUT).await;
+    tokio::time::sleep(WRITE_TIMEOUT_AFTER_CANCEL).await;
 }
 
 #[cfg(test)]
@@ -83,11 +86,11 @@ mod tests {
 
     /// Starts a write that waits for `release`, and cancels its request. The write holds a clone of the
     /// returned `Arc` until it ends.
-    async fn start_abandoned_write(background: &BackgroundWrites, release: &Arc<Notify>) -> Arc<()> {
+    async fn start_abandoned_write(background: &BackgroundWriteRunner, release: &Arc<Notify>) -> Arc<()> {
         let tracker = Arc::new(());
         let release = Arc::clone(release);
         let held_by_write = Arc::clone(&tracker);
-        let mut request = Box::pin(background.run(async move {
+        let mut request = Box::pin(background.spawn_and_wait(async move {
             release.notified().await;
             drop(held_by_write);
             Ok(())
@@ -98,7 +101,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn write_outlives_canceled_request_and_shutdown_waits_for_it() {
-        let background = BackgroundWrites::new();
+        let background = BackgroundWriteRunner::new();
         let release = Arc::new(Notify::new());
         let tracker = start_abandoned_write(&background, &release).await;
         let mut finished = Box::pin(background.wait_until_idle());
@@ -111,18 +114,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn abandoned_write_times_out() {
-        let background = BackgroundWrites::new();
+        let background = BackgroundWriteRunner::new();
         let tracker = start_abandoned_write(&background, &Arc::default()).await;
         let before = runtime::now();
         background.wait_until_idle().await;
         assert_eq!(Arc::strong_count(&tracker), 1);
-        assert!((DETACHED_WRITE_TIMEOUT..2 * DETACHED_WRITE_TIMEOUT).contains(&(runtime::now() - before)));
+        assert!(
+            (WRITE_TIMEOUT_AFTER_CANCEL..2 * WRITE_TIMEOUT_AFTER_CANCEL).contains(&(runtime::now() - before))
+        );
     }
 
     #[tokio::test]
     async fn write_runs_inline_when_at_capacity() {
-        let background = BackgroundWrites::with_capacity(0);
-        assert!(background.run(async { Ok(()) }).await.is_ok());
+        let background = BackgroundWriteRunner::with_capacity(0);
+        assert!(background.spawn_and_wait(async { Ok(()) }).await.is_ok());
         let tracker = start_abandoned_write(&background, &Arc::default()).await;
         assert_eq!(Arc::strong_count(&tracker), 1);
     }

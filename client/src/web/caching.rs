@@ -16,7 +16,7 @@ const CDN_CACHE_HEADERS: [&str; 7] = [
 
 /// Marks a response as private to one user, and adds `Vary: Cookie`. The handler's other caching directives
 /// are kept. If the handler set none, `Cache-Control` is set to `default_directive`.
-pub(super) fn mark_private(headers: &mut HeaderMap, default_directive: &'static str) {
+pub(super) fn mark_response_private(headers: &mut HeaderMap, default_directive: &'static str) {
     for name in CDN_CACHE_HEADERS {
         headers.remove(name);
     }

@@ -1,10 +1,10 @@
 //! The configuration of the session layer.
 
 use super::cookie::CookieConfig;
-use crate::config::{ConfigError, check_field};
+use crate::config::{ConfigError, ensure_field_valid};
 use crate::model::{Consistency, Durability};
 
-const TOKEN_WAIT_MS_MAX: u32 = 60_000;
+const CAUSAL_TOKEN_WAIT_MS_MAX: u32 = 60_000;
 const ROTATION_GRACE_MS_MAX: u32 = 600_000;
 
 /// The consistency level and durability of a write. A field that is `None` follows the namespace's policy. If
@@ -110,18 +110,18 @@ impl SessionConfig {
     pub fn validate(&self) -> Result<(), ConfigError> {
         let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.' | b'-');
         let namespace_ok = (1..=64).contains(&self.namespace.len()) && self.namespace.bytes().all(allowed);
-        check_field("namespace", namespace_ok, "must be 1 to 64 characters from [a-z0-9_.-]")?;
-        check_field("idle_timeout_ms", self.idle_timeout_ms != Some(0), "must be at least 1")?;
-        check_field("absolute_timeout_ms", self.absolute_timeout_ms != Some(0), "must be at least 1")?;
+        ensure_field_valid("namespace", namespace_ok, "must be 1 to 64 characters from [a-z0-9_.-]")?;
+        ensure_field_valid("idle_timeout_ms", self.idle_timeout_ms != Some(0), "must be at least 1")?;
+        ensure_field_valid("absolute_timeout_ms", self.absolute_timeout_ms != Some(0), "must be at least 1")?;
         let percent_ok = (1..=90).contains(&self.touch_after_percent);
-        check_field("touch_after_percent", percent_ok, "must be 1 to 90")?;
-        let wait_ok = (1..=TOKEN_WAIT_MS_MAX).contains(&self.token_wait_ms);
-        check_field("token_wait_ms", wait_ok, "must be 1 to 60000")?;
+        ensure_field_valid("touch_after_percent", percent_ok, "must be 1 to 90")?;
+        let wait_ok = (1..=CAUSAL_TOKEN_WAIT_MS_MAX).contains(&self.token_wait_ms);
+        ensure_field_valid("token_wait_ms", wait_ok, "must be 1 to 60000")?;
         let grace_ok = self.rotation_grace_ms <= ROTATION_GRACE_MS_MAX;
-        check_field("rotation_grace_ms", grace_ok, "must be at most 600000")?;
+        ensure_field_valid("rotation_grace_ms", grace_ok, "must be at most 600000")?;
         let grace_ms = u64::from(self.rotation_grace_ms);
         let rotate_ok = self.rotate_after_ms.is_none_or(|after_ms| after_ms > grace_ms);
-        check_field("rotate_after_ms", rotate_ok, "must be greater than rotation_grace_ms")?;
+        ensure_field_valid("rotate_after_ms", rotate_ok, "must be greater than rotation_grace_ms")?;
         self.cookie.validate()
     }
 }

@@ -106,7 +106,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for HalfCloseStream<I> {
 impl<I> HalfCloseStream<I> {
     /// Marks the pending request as answered once a socket write completes, and wakes the reader so that it
     /// reports any deferred disconnect. Returns `written` unchanged.
-    fn after_write(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn mark_answered_if_written(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if written.is_ready() {
             self.has_pending_request = false;
             if let Some(disconnect) = &self.deferred_disconnect {
@@ -121,7 +121,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for HalfCloseStream<I> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.io).poll_write(cx, buf);
-        this.after_write(written)
+        this.mark_answered_if_written(written)
     }
 
     fn poll_write_vectored(
@@ -131,7 +131,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for HalfCloseStream<I> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.io).poll_write_vectored(cx, bufs);
-        this.after_write(written)
+        this.mark_answered_if_written(written)
     }
 
     fn is_write_vectored(&self) -> bool {

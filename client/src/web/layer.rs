@@ -10,11 +10,11 @@ use http::{Request, Response};
 use tower::{Layer, Service};
 
 use super::backend::SessionBackend;
-use super::background::BackgroundWrites;
+use super::background::BackgroundWriteRunner;
 use super::config::SessionConfig;
 use super::cookie;
 use super::request_session::RequestSession;
-use super::respond::finalize_response;
+use super::response::finalize_response;
 use super::session::WebSession;
 use crate::client::Client;
 use crate::config::ConfigError;
@@ -37,7 +37,7 @@ impl SessionLayer {
             tracing::warn!("the session cookie is not `Secure`, so browsers also send it over plain HTTP");
         }
         let config = Arc::new(config);
-        let background_writes = BackgroundWrites::new();
+        let background_writes = BackgroundWriteRunner::new();
         Ok(Self { backend: SessionBackend { client, config, background_writes } })
     }
 
@@ -101,7 +101,7 @@ where
         request.extensions_mut().insert(WebSession(Arc::clone(&shared)));
         Box::pin(async move {
             let response = inner.call(request).await?;
-            shared.finish(response.status().is_server_error()).await;
+            shared.finish_request(response.status().is_server_error()).await;
             let state = shared.state();
             Ok(finalize_response(&shared.backend.config, &state, response))
         })

@@ -11,15 +11,15 @@ impl RequestSession {
     /// Logs a principal in and gives the session a new ID. Implements
     /// [`WebSession::log_in`](super::WebSession::log_in).
     pub(super) async fn log_in(&self, auth: Auth, device: &str) -> Result<(), WebError> {
-        let _turn = self.operation_lock.lock().await;
-        self.begin_write()?;
-        self.load_locked().await?;
-        let log_in = self.state().plan_login(auth, device);
-        let outcome = self.execute_login(log_in).await;
+        let _operation_guard = self.operation_lock.lock().await;
+        self.begin_login_or_logout()?;
+        self.load_while_locked().await?;
+        let plan = self.state().plan_login(auth, device);
+        let outcome = self.execute_login(plan).await;
         let mut state = self.state();
         match outcome {
             Ok(live) => {
-                state.adopt_session(live);
+                state.switch_to_session(live);
                 state.save_failure = None;
                 Ok(())
             }
@@ -33,33 +33,35 @@ impl RequestSession {
 
     /// Records that the handler has used the session, which keeps the response out of shared caches. Fails if
     /// the handler has already returned.
-    fn begin_write(&self) -> Result<(), WebError> {
+    fn begin_login_or_logout(&self) -> Result<(), WebError> {
         let mut state = self.state();
-        state.is_used = true;
-        if state.is_closed { Err(WebError::Closed) } else { Ok(()) }
+        state.is_used_by_handler = true;
+        if state.has_handler_returned { Err(WebError::Closed) } else { Ok(()) }
     }
 
     async fn execute_login(&self, plan: LoginPlan) -> Result<LiveSession, Error> {
-        let (content, changes, full_copy) = match plan {
-            LoginPlan::CreateSession(None, changes) => {
-                let created = self.backend.replace_session(None, changes).await;
-                return self.adopt_id_on_partial_success(created).await;
+        let (current_cookie, login_changes, fallback_session_changes) = match plan {
+            LoginPlan::CreateSession(None, login_changes) => {
+                let created = self.backend.create_login_session(None, login_changes).await;
+                return self.use_new_id_on_partial_success(created).await;
             }
-            LoginPlan::CreateSession(old, changes) => {
-                return self.backend.replace_session(old.as_ref(), changes).await;
+            LoginPlan::CreateSession(old, login_changes) => {
+                return self.backend.create_login_session(old.as_ref(), login_changes).await;
             }
-            LoginPlan::RotateSession { content, changes, full_copy } => (content, changes, full_copy),
+            LoginPlan::RotateSession { current_cookie, login_changes, fallback_session_changes } => {
+                (current_cookie, login_changes, fallback_session_changes)
+            }
         };
-        let rotated = self.backend.rotate_at_login(&content, changes).await;
-        match self.adopt_id_on_partial_success(rotated).await {
-            Ok(Rotated { id, session, token, .. }) => {
+        let rotated = self.backend.rotate_at_login(&current_cookie, login_changes).await;
+        match self.use_new_id_on_partial_success(rotated).await {
+            Ok(Rotated { id, session, token: causal_token, .. }) => {
                 let session = session.ok_or_else(|| Error::protocol("the Rotate response has no session"))?;
-                Ok(LiveSession { id, token, session, id_replaced: false })
+                Ok(LiveSession { id, causal_token, session, is_id_replaced: false })
             }
             // A concurrent request has already rotated the session. This request authenticated too, so it
             // gets its own copy.
             Err(Error::Rotated(_) | Error::AlreadyRotated(_)) => {
-                self.backend.replace_session(None, *full_copy).await
+                self.backend.create_login_session(None, *fallback_session_changes).await
             }
             // Do not copy the session after any other error. If it ended during the request, its content must
             // not survive.
@@ -70,13 +72,13 @@ impl RequestSession {
     /// Revokes the session and removes the cookie. Implements
     /// [`WebSession::log_out`](super::WebSession::log_out).
     pub(super) async fn log_out(&self) -> Result<(), WebError> {
-        let _turn = self.operation_lock.lock().await;
-        self.begin_write()?;
+        let _operation_guard = self.operation_lock.lock().await;
+        self.begin_login_or_logout()?;
         let outcome = self.revoke_request_sessions().await;
         let mut state = self.state();
         match &outcome {
             Ok(()) => {
-                state.mark_ended();
+                state.mark_session_ended();
                 state.save_failure = None;
             }
             Err(error) => {
@@ -93,14 +95,14 @@ impl RequestSession {
 
     async fn revoke_request_sessions(&self) -> Result<(), WebError> {
         drop(std::mem::take(&mut self.state().pending_changes));
-        self.load_locked().await?;
-        let content = match &self.state().status {
-            SessionStatus::Superseded => return Err(WebError::Superseded),
+        self.load_while_locked().await?;
+        let cookie = match &self.state().status {
+            SessionStatus::IdJustReplaced => return Err(WebError::Superseded),
             SessionStatus::Live(live) => live.cookie_payload(),
             SessionStatus::NoSession | SessionStatus::NotLoaded(_) => return Ok(()),
         };
-        match self.backend.log_out(&content).await {
-            Err(error) if self.backend.is_superseded(&error) => return Err(WebError::Superseded),
+        match self.backend.log_out(&cookie).await {
+            Err(error) if self.backend.was_id_just_replaced(&error) => return Err(WebError::Superseded),
             outcome => outcome?,
         }
         // Also revoke the sessions of the other cookies. The next request would send them, and one might be

@@ -40,12 +40,13 @@
 //! A late write or retry never undoes a logout. A request's changes are written to the session that it read,
 //! or not at all.
 
+mod attribute_serde;
 mod backend;
 mod background;
 mod caching;
-mod candidates;
 mod config;
 mod cookie;
+mod cookie_selection;
 mod error;
 mod extract;
 mod half_close;
@@ -53,10 +54,9 @@ mod layer;
 mod login;
 mod recent_login;
 mod request_session;
-mod respond;
+mod response;
 mod session;
 mod state;
-mod typed;
 mod write_plan;
 
 pub use config::{OnEnded, SessionConfig, WriteLevel};

@@ -34,11 +34,11 @@ impl<S: Sync, const LEVEL: u32, const AGE_S: u64> FromRequestParts<S> for Recent
         let now_ms = session.0.now_ms();
         let meets_requirement =
             |auth: &Auth| auth.level >= LEVEL && now_ms.saturating_sub(auth.auth_time_ms) <= AGE_S * 1_000;
-        auth.filter(meets_requirement).map(Self).ok_or_else(|| step_up_challenge(LEVEL, AGE_S))
+        auth.filter(meets_requirement).map(Self).ok_or_else(|| step_up_challenge_response(LEVEL, AGE_S))
     }
 }
 
-fn step_up_challenge(level: u32, age_s: u64) -> Response {
+fn step_up_challenge_response(level: u32, age_s: u64) -> Response {
     let challenge = format!(
         "Session error=\"insufficient_user_authentication\", acr_values=\"{level}\", max_age={age_s}"
     );

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::backend::{InvalidReason, SessionBackend, SessionLookup};
-use super::candidates::CookieSelection;
+use super::backend::{InvalidSessionReason, SessionBackend, SessionLookupResult};
 use super::cookie::{CookiePayload, RequestCookie};
+use super::cookie_selection::CookieSelection;
 use super::error::{NotSaved, WebError};
-use super::state::{CookieChange, LiveSession, RequestState, SessionStatus};
+use super::state::{CookieChange, LiveSession, RequestSessionState, SessionStatus};
 use super::write_plan::SaveAction;
 use crate::error::Error;
 use crate::model::{Changes, Read, Rotated};
@@ -20,7 +20,7 @@ pub(super) struct RequestSession {
     /// Ensures that only one load or write of this session runs at a time. The lock is held while waiting for
     /// a node's response.
     pub(super) operation_lock: tokio::sync::Mutex<()>,
-    state: Mutex<RequestState>,
+    state: Mutex<RequestSessionState>,
 }
 
 impl RequestSession {
@@ -28,74 +28,78 @@ impl RequestSession {
         Self {
             backend,
             operation_lock: tokio::sync::Mutex::default(),
-            state: Mutex::new(RequestState::new(cookies)),
+            state: Mutex::new(RequestSessionState::new(cookies)),
         }
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, RequestState> {
+    pub(super) fn state(&self) -> MutexGuard<'_, RequestSessionState> {
         self.state.lock()
     }
 
     /// Applies `change` to the buffer of unsaved changes. Fails if the handler has already returned.
     pub(super) fn buffer_change(&self, change: impl FnOnce(Changes) -> Changes) -> Result<(), WebError> {
         let mut state = self.state();
-        if state.is_closed {
+        if state.has_handler_returned {
             return Err(WebError::Closed);
         }
-        state.is_used = true;
+        state.is_used_by_handler = true;
         state.pending_changes = change(std::mem::take(&mut state.pending_changes));
         Ok(())
     }
 
     /// Runs a write in a background task and waits for its result. The task lets the write complete even if
     /// the HTTP request is canceled.
-    pub(super) async fn run_to_completion<W>(
+    pub(super) async fn run_write_to_completion<W>(
         self: &Arc<Self>,
         write: impl FnOnce(Arc<Self>) -> W,
     ) -> Result<(), WebError>
     where
         W: Future<Output = Result<(), WebError>> + Send + 'static,
     {
-        self.backend.background_writes.run(write(Arc::clone(self))).await
+        self.backend.background_writes.spawn_and_wait(write(Arc::clone(self))).await
     }
 
     /// Loads the session if it is not loaded yet. Also records that the handler has used the session, which
     /// keeps the response out of shared caches.
     pub(super) async fn load(&self) -> Result<(), WebError> {
-        self.state().is_used = true;
-        let _turn = self.operation_lock.lock().await;
-        self.load_locked().await.map(drop)
+        self.state().is_used_by_handler = true;
+        let _operation_guard = self.operation_lock.lock().await;
+        self.load_while_locked().await.map(drop)
     }
 
     /// Loads the session if it is not loaded yet. The caller must hold `operation_lock`.
     ///
     /// Returns true if this load found that the session ended recently, possibly after the request was sent.
-    pub(super) async fn load_locked(&self) -> Result<bool, WebError> {
-        let Some(cookies) = self.state().unresolved_cookies() else { return Ok(false) };
+    pub(super) async fn load_while_locked(&self) -> Result<bool, WebError> {
+        let Some(cookies) = self.state().cookies_to_look_up() else { return Ok(false) };
         let selection = self.backend.select_cookie(cookies).await?;
         let mut state = self.state();
         match selection {
-            CookieSelection::Live { session, uses_old_key, other_cookies } => {
+            CookieSelection::LiveSessionFound { session, uses_old_key, other_cookies } => {
                 (state.status, state.other_cookies) = (SessionStatus::Live(session), other_cookies);
                 if uses_old_key {
                     state.cookie_change = CookieChange::Set;
                 }
             }
-            CookieSelection::Invalid(InvalidReason::NotFound) => state.status = SessionStatus::NoSession,
-            CookieSelection::Invalid(InvalidReason::Ended) => state.mark_ended(),
-            CookieSelection::Invalid(InvalidReason::EndedRecently) => {
-                state.mark_ended();
+            CookieSelection::NoLiveSession(InvalidSessionReason::NotFound) => {
+                state.status = SessionStatus::NoSession
+            }
+            CookieSelection::NoLiveSession(InvalidSessionReason::EndedBeforeRequest) => {
+                state.mark_session_ended()
+            }
+            CookieSelection::NoLiveSession(InvalidSessionReason::EndedRecently) => {
+                state.mark_session_ended();
                 return Ok(true);
             }
-            CookieSelection::Invalid(InvalidReason::Superseded) => state.mark_superseded(),
+            CookieSelection::NoLiveSession(InvalidSessionReason::IdJustReplaced) => state.mark_id_replaced(),
         }
         Ok(false)
     }
 
     /// Writes the changes that are buffered so far.
     pub(super) async fn save(&self) -> Result<(), WebError> {
-        let _turn = self.operation_lock.lock().await;
-        self.save_locked().await
+        let _operation_guard = self.operation_lock.lock().await;
+        self.save_while_locked().await
     }
 
     /// Returns the cluster's current time, in milliseconds since the Unix epoch.
@@ -105,7 +109,7 @@ impl RequestSession {
 
     /// Saves the session after the handler returns, and rejects any later changes. If `handler_failed` is
     /// true, discards the buffered changes instead.
-    pub(super) async fn finish(self: &Arc<Self>, handler_failed: bool) {
+    pub(super) async fn finish_request(self: &Arc<Self>, handler_failed: bool) {
         let now_ms = self.backend.client.cluster_clock().now_ms();
         // With nothing to write, there is no need to spawn a background task.
         if handler_failed || !self.state().needs_save(&self.backend.config, now_ms) {
@@ -115,28 +119,28 @@ impl RequestSession {
             shared.save_and_close(false).await;
             Ok(())
         };
-        if let Err(error) = self.run_to_completion(finishing).await {
+        if let Err(error) = self.run_write_to_completion(finishing).await {
             self.state().save_failure.get_or_insert((NotSaved::Unwritten, error));
         }
     }
 
     async fn save_and_close(&self, failed: bool) {
-        let _turn = self.operation_lock.lock().await;
+        let _operation_guard = self.operation_lock.lock().await;
         let failed = failed || self.state().save_failure.is_some();
         if failed {
             // Discard the buffered changes, so that a failed request does not modify the session.
             drop(std::mem::take(&mut self.state().pending_changes));
-        } else if let Err(error) = self.save_locked().await {
+        } else if let Err(error) = self.save_while_locked().await {
             tracing::warn!(%error, "failed to save session changes");
         }
-        self.state().is_closed = true;
+        self.state().has_handler_returned = true;
     }
 
-    async fn save_locked(&self) -> Result<(), WebError> {
-        if let Some(error) = self.state().earlier_failure() {
+    async fn save_while_locked(&self) -> Result<(), WebError> {
+        if let Some(error) = self.state().earlier_save_error() {
             return Err(error);
         }
-        let outcome = self.write_pending().await;
+        let outcome = self.write_pending_changes().await;
         if let Err(error) = &outcome {
             let not_saved = match error {
                 WebError::Ended => NotSaved::Ended,
@@ -148,39 +152,39 @@ impl RequestSession {
         outcome
     }
 
-    async fn write_pending(&self) -> Result<(), WebError> {
+    async fn write_pending_changes(&self) -> Result<(), WebError> {
         let changed = !self.state().pending_changes.is_empty();
         // The session may have ended after this request was sent. Saving the changes to a new session could
         // then undo a logout, so reject them.
-        if changed && self.load_locked().await? {
+        if changed && self.load_while_locked().await? {
             return Err(WebError::Ended);
         }
         let now_ms = self.backend.client.cluster_clock().now_ms();
         let action = self.state().take_save_action(&self.backend.config, now_ms)?;
         match action {
-            SaveAction::Nothing => Ok(()),
+            SaveAction::NoWrite => Ok(()),
             SaveAction::Create(changes) => {
-                let created = self.backend.create(changes, self.backend.config.save).await;
-                let live = self.adopt_id_on_partial_success(created).await?;
-                self.state().adopt_session(live);
+                let created = self.backend.create_session(changes, self.backend.config.save).await;
+                let live = self.use_new_id_on_partial_success(created).await?;
+                self.state().switch_to_session(live);
                 Ok(())
             }
-            SaveAction::Update(content, changes) => self.update(content, changes).await,
-            SaveAction::Rotate(content, changes) => self.rotate(content, changes).await,
+            SaveAction::Update(content, changes) => self.update_session(content, changes).await,
+            SaveAction::Rotate(content, changes) => self.rotate_session_id(content, changes).await,
             SaveAction::Touch(content) => {
-                self.touch(content).await;
+                self.touch_session(content).await;
                 Ok(())
             }
         }
     }
 
-    async fn update(&self, content: CookiePayload, changes: Changes) -> Result<(), WebError> {
-        match self.backend.update(&content, changes.clone()).await {
+    async fn update_session(&self, payload: CookiePayload, changes: Changes) -> Result<(), WebError> {
+        match self.backend.update_session(&payload, changes.clone()).await {
             Ok(token) => {
                 let mut state = self.state();
                 if let SessionStatus::Live(live) = &mut state.status {
                     changes.apply_to(&mut live.session);
-                    live.token = token;
+                    live.causal_token = token;
                 }
                 let cookie = &self.backend.config.cookie;
                 // Reissue the cookie only if it carries a causal token or a `Max-Age` that needs refreshing.
@@ -194,14 +198,14 @@ impl RequestSession {
         }
     }
 
-    async fn rotate(&self, content: CookiePayload, changes: Changes) -> Result<(), WebError> {
-        let rotated = self.backend.rotate(&content, changes.clone()).await;
-        match self.adopt_id_on_partial_success(rotated).await {
+    async fn rotate_session_id(&self, payload: CookiePayload, changes: Changes) -> Result<(), WebError> {
+        let rotated = self.backend.rotate_with_grace_period(&payload, changes.clone()).await;
+        match self.use_new_id_on_partial_success(rotated).await {
             Ok(Rotated { id, token, .. }) => {
                 let mut state = self.state();
                 if let SessionStatus::Live(live) = &mut state.status {
                     changes.apply_to(&mut live.session);
-                    (live.id, live.token) = (id, token);
+                    (live.id, live.causal_token) = (id, token);
                     live.session.rotated_at_ms = self.backend.client.cluster_clock().now_ms();
                 }
                 state.cookie_change = CookieChange::Set;
@@ -211,9 +215,9 @@ impl RequestSession {
             // still valid for a plain update.
             Err(Error::AlreadyRotated(_)) => {
                 if let SessionStatus::Live(live) = &mut self.state().status {
-                    live.id_replaced = true;
+                    live.is_id_replaced = true;
                 }
-                if changes.is_empty() { Ok(()) } else { self.update(content, changes).await }
+                if changes.is_empty() { Ok(()) } else { self.update_session(payload, changes).await }
             }
             Err(error) if error.is_gone() => Err(self.handle_session_gone(&error)),
             Err(error) if changes.is_empty() => {
@@ -228,14 +232,22 @@ impl RequestSession {
     /// Returns `outcome` unchanged. If the write was applied but too few replicas confirmed it, first
     /// switches this request to the new session ID. The browser needs that ID, because the old one may
     /// already be invalid.
-    pub(super) async fn adopt_id_on_partial_success<T>(&self, outcome: Result<T, Error>) -> Result<T, Error> {
+    pub(super) async fn use_new_id_on_partial_success<T>(
+        &self,
+        outcome: Result<T, Error>,
+    ) -> Result<T, Error> {
         if let Err(Error::Partial(partial)) = &outcome
-            && let Some(id) = partial.new_id.clone()
+            && let Some(session_id) = partial.new_id.clone()
         {
-            let content = CookiePayload { id, token: partial.token.clone() };
-            if let Ok(SessionLookup::Live(read)) = self.backend.look_up(&content).await {
-                let Read { session, token, id_replaced, .. } = *read;
-                self.state().adopt_session(LiveSession { id: content.id, token, session, id_replaced });
+            let payload = CookiePayload { session_id, causal_token: partial.token.clone() };
+            if let Ok(SessionLookupResult::Live(read)) = self.backend.look_up_session(&payload).await {
+                let Read { session, token: causal_token, id_replaced: is_id_replaced, .. } = *read;
+                self.state().switch_to_session(LiveSession {
+                    id: payload.session_id,
+                    causal_token,
+                    session,
+                    is_id_replaced,
+                });
             }
         }
         outcome
@@ -245,18 +257,18 @@ impl RequestSession {
     /// matching error. The session is not created again, because that would undo a logout.
     fn handle_session_gone(&self, error: &Error) -> WebError {
         let mut state = self.state();
-        if self.backend.is_superseded(error) {
-            state.mark_superseded();
+        if self.backend.was_id_just_replaced(error) {
+            state.mark_id_replaced();
             return WebError::Superseded;
         }
-        state.mark_ended();
+        state.mark_session_ended();
         WebError::Ended
     }
 
     /// Extends the session's idle timeout. An error here does not fail the HTTP request, because the session
     /// was valid when the request read it.
-    async fn touch(&self, content: CookiePayload) {
-        match self.backend.touch(&content).await {
+    async fn touch_session(&self, payload: CookiePayload) {
+        match self.backend.touch_session(&payload).await {
             Ok(()) => {
                 if self.backend.config.cookie.max_age_s.is_some() {
                     self.state().cookie_change = CookieChange::Set;

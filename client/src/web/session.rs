@@ -8,13 +8,13 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::attribute_serde;
 use super::error::WebError;
 use super::request_session::RequestSession;
-use super::typed;
 use crate::model::{Auth, Value};
 
 /// The maximum length of a device name that nodes accept, in bytes.
-const DEVICE_BYTES_MAX: usize = 128;
+const DEVICE_NAME_BYTES_MAX: usize = 128;
 
 /// The session of one HTTP request, provided by [`SessionLayer`](super::SessionLayer). An axum handler takes
 /// it as an argument, and other services get it from the request's extensions. Clones refer to the same
@@ -45,7 +45,7 @@ impl WebSession {
     pub async fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, WebError> {
         self.0.load().await?;
         let state = self.0.state();
-        state.attribute(name).map(|value| typed::decode_attribute(name, value)).transpose()
+        state.attribute(name).map(|value| attribute_serde::decode_attribute(name, value)).transpose()
     }
 
     /// Sets an attribute to `value`, serialized as JSON. The change is saved when the handler returns.
@@ -53,7 +53,7 @@ impl WebSession {
     /// # Errors
     /// Fails if `value` cannot be serialized, or if the handler has already returned.
     pub fn insert<T: Serialize + ?Sized>(&self, name: &str, value: &T) -> Result<(), WebError> {
-        let text = serde_json::to_string(value).map_err(|_| WebError::encode(name))?;
+        let text = serde_json::to_string(value).map_err(|_| WebError::encode_failed(name))?;
         self.0.buffer_change(|changes| changes.set(name, Value::Json(text)))
     }
 
@@ -75,7 +75,7 @@ impl WebSession {
     pub async fn data<T: DeserializeOwned>(&self) -> Result<T, WebError> {
         self.0.load().await?;
         let attributes = self.0.state().attributes();
-        typed::from_attributes(&attributes)
+        attribute_serde::deserialize_attributes(&attributes)
     }
 
     /// Reads all attributes into a struct like [`WebSession::data`], and passes it to `change`. The fields
@@ -90,10 +90,10 @@ impl WebSession {
         T: Serialize + DeserializeOwned,
     {
         let mut data: T = self.data().await?;
-        let before = typed::to_fields(&data)?;
+        let before = attribute_serde::serialize_to_fields(&data)?;
         let result = change(&mut data);
-        let after = typed::to_fields(&data)?;
-        self.0.buffer_change(|changes| typed::append_diff(changes, &before, after))?;
+        let after = attribute_serde::serialize_to_fields(&data)?;
+        self.0.buffer_change(|changes| attribute_serde::append_field_changes(changes, &before, after))?;
         Ok(result)
     }
 
@@ -155,7 +155,7 @@ impl WebSession {
     /// Fails if the write was rejected or not confirmed. The layer does not retry it, and replaces a
     /// successful response with an error response.
     pub async fn save(&self) -> Result<(), WebError> {
-        self.0.run_to_completion(|shared| async move { shared.save().await }).await
+        self.0.run_write_to_completion(|shared| async move { shared.save().await }).await
     }
 
     /// Declares that the response is the same for every user, although the handler used the session. The
@@ -176,11 +176,11 @@ impl WebSession {
     /// # Errors
     /// Fails like [`WebSession::log_in`].
     pub async fn log_in_on_device(&self, auth: Auth, device: &str) -> Result<(), WebError> {
-        let device = truncate_utf8(device, DEVICE_BYTES_MAX).to_owned();
+        let device = truncate_utf8(device, DEVICE_NAME_BYTES_MAX).to_owned();
         // An unset authentication time means that the user has just authenticated.
         let auth_time_ms = if auth.auth_time_ms == 0 { self.0.now_ms() } else { auth.auth_time_ms };
         let auth = Auth { auth_time_ms, ..auth };
-        self.0.run_to_completion(|shared| async move { shared.log_in(auth, &device).await }).await
+        self.0.run_write_to_completion(|shared| async move { shared.log_in(auth, &device).await }).await
     }
 
     /// Logs a principal in. The login is written immediately, together with a new session ID, which prevents
@@ -224,7 +224,7 @@ impl WebSession {
     /// [`WebError::Superseded`] means that a login has just replaced the ID. The cookie is then kept, and the
     /// browser's next request can log out with the new ID.
     pub async fn log_out(&self) -> Result<(), WebError> {
-        self.0.run_to_completion(|shared| async move { shared.log_out().await }).await
+        self.0.run_write_to_completion(|shared| async move { shared.log_out().await }).await
     }
 }
 

@@ -11,17 +11,17 @@ use crate::model::{CausalToken, Changes, Session, SessionId, Value};
 /// A live session, as this request last read or wrote it.
 pub(super) struct LiveSession {
     pub(super) id: SessionId,
-    pub(super) token: CausalToken,
+    pub(super) causal_token: CausalToken,
     pub(super) session: Session,
     /// True if another request has rotated `id`, which stays valid only for a grace period. This request must
     /// then not overwrite the new cookie that the other request's response carries.
-    pub(super) id_replaced: bool,
+    pub(super) is_id_replaced: bool,
 }
 
 impl LiveSession {
     /// Returns the session ID and causal token to store in the cookie.
     pub(super) fn cookie_payload(&self) -> CookiePayload {
-        CookiePayload { id: self.id.clone(), token: self.token.clone() }
+        CookiePayload { session_id: self.id.clone(), causal_token: self.causal_token.clone() }
     }
 }
 
@@ -34,7 +34,7 @@ pub(super) enum SessionStatus {
     Live(Box<LiveSession>),
     /// A login in another request has just replaced the session ID. This request must not overwrite the new
     /// cookie that the login's response carries.
-    Superseded,
+    IdJustReplaced,
 }
 
 /// The change that the response makes to the session cookie.
@@ -45,7 +45,7 @@ pub(super) enum CookieChange {
     Remove,
 }
 
-pub(super) struct RequestState {
+pub(super) struct RequestSessionState {
     pub(super) status: SessionStatus,
     /// The request's other cookies with the same name, whose sessions may also be live. The response can
     /// remove only the cookie for the application's own domain and path, which may be one of these instead of
@@ -57,14 +57,14 @@ pub(super) struct RequestState {
     /// The kind and cause of the failure, if a save, login or logout failed during this request.
     pub(super) save_failure: Option<(NotSaved, WebError)>,
     /// True if the handler has read or changed the session, so the response may depend on it.
-    pub(super) is_used: bool,
+    pub(super) is_used_by_handler: bool,
     /// True if the handler has declared that the response is the same for every user.
     pub(super) allows_shared_caching: bool,
     /// True once the handler has returned, after which changes are rejected.
-    pub(super) is_closed: bool,
+    pub(super) has_handler_returned: bool,
 }
 
-impl RequestState {
+impl RequestSessionState {
     pub(super) fn new(cookies: Vec<RequestCookie>) -> Self {
         // A single cookie with an old key can be reissued without a lookup. With several cookies, only the
         // lookup shows which one to reissue.
@@ -79,9 +79,9 @@ impl RequestState {
             pending_changes: Changes::new(),
             cookie_change: if outdated { CookieChange::Set } else { CookieChange::Keep },
             save_failure: None,
-            is_used: false,
+            is_used_by_handler: false,
             allows_shared_caching: false,
-            is_closed: false,
+            has_handler_returned: false,
         }
     }
 
@@ -136,24 +136,24 @@ impl RequestState {
                 _ => None,
             },
             SessionStatus::Live(live) => Some(live.cookie_payload()),
-            SessionStatus::NoSession | SessionStatus::Superseded => None,
+            SessionStatus::NoSession | SessionStatus::IdJustReplaced => None,
         }
     }
 
     /// Switches this request to a session that has a new ID, and makes the response set the cookie.
-    pub(super) fn adopt_session(&mut self, live: LiveSession) {
+    pub(super) fn switch_to_session(&mut self, live: LiveSession) {
         (self.status, self.cookie_change) = (SessionStatus::Live(Box::new(live)), CookieChange::Set);
     }
 
     /// Returns true if the response may set the session cookie. It must not if another request has rotated
     /// the session ID, because the old ID would overwrite the new one in the browser.
     pub(super) fn may_set_cookie(&self) -> bool {
-        !matches!(&self.status, SessionStatus::Live(live) if live.id_replaced)
+        !matches!(&self.status, SessionStatus::Live(live) if live.is_id_replaced)
     }
 
     /// Records that the session has ended. The response then removes the cookie, unless the request has
     /// another cookie whose session may still be live.
-    pub(super) fn mark_ended(&mut self) {
+    pub(super) fn mark_session_ended(&mut self) {
         let cookie_change =
             if self.other_cookies.is_empty() { CookieChange::Remove } else { CookieChange::Keep };
         (self.status, self.cookie_change) = (SessionStatus::NoSession, cookie_change);
@@ -161,7 +161,7 @@ impl RequestState {
 
     /// Records that a login in another request has replaced the session ID. The response leaves the cookie
     /// unchanged.
-    pub(super) fn mark_superseded(&mut self) {
-        (self.status, self.cookie_change) = (SessionStatus::Superseded, CookieChange::Keep);
+    pub(super) fn mark_id_replaced(&mut self) {
+        (self.status, self.cookie_change) = (SessionStatus::IdJustReplaced, CookieChange::Keep);
     }
 }

@@ -3,12 +3,12 @@
 use super::config::SessionConfig;
 use super::cookie::{CookiePayload, RequestCookie};
 use super::error::WebError;
-use super::state::{LiveSession, RequestState, SessionStatus};
+use super::state::{LiveSession, RequestSessionState, SessionStatus};
 use crate::model::{Auth, Changes};
 
 /// The request that must be sent to a node to save an HTTP request's session.
 pub(super) enum SaveAction {
-    Nothing,
+    NoWrite,
     Create(Changes),
     Update(CookiePayload, Changes),
     /// Rotate the session ID, and apply the changes in the same write.
@@ -22,17 +22,17 @@ pub(super) enum LoginPlan {
     CreateSession(Option<CookiePayload>, Changes),
     /// Keep the current session, and rotate its ID.
     RotateSession {
-        content: CookiePayload,
+        current_cookie: CookiePayload,
         /// The login and the request's buffered changes.
-        changes: Changes,
+        login_changes: Changes,
         /// The login and the session's entire content. Used to create a separate session if a concurrent
         /// request rotates the ID first.
-        full_copy: Box<Changes>,
+        fallback_session_changes: Box<Changes>,
     },
 }
 
-impl RequestState {
-    pub(super) fn unresolved_cookies(&self) -> Option<Vec<RequestCookie>> {
+impl RequestSessionState {
+    pub(super) fn cookies_to_look_up(&self) -> Option<Vec<RequestCookie>> {
         match &self.status {
             SessionStatus::NotLoaded(cookies) => Some(cookies.clone()),
             _ => None,
@@ -41,7 +41,7 @@ impl RequestState {
 
     /// Returns the error of an earlier failed write. Such a failure blocks all later saves in the same
     /// request.
-    pub(super) fn earlier_failure(&self) -> Option<WebError> {
+    pub(super) fn earlier_save_error(&self) -> Option<WebError> {
         self.save_failure.as_ref().map(|(_, error)| error.clone())
     }
 
@@ -63,26 +63,26 @@ impl RequestState {
     ) -> Result<SaveAction, WebError> {
         let pending = std::mem::take(&mut self.pending_changes);
         match &self.status {
-            SessionStatus::Superseded if pending.is_empty() => Ok(SaveAction::Nothing),
-            SessionStatus::Superseded => Err(WebError::Superseded),
+            SessionStatus::IdJustReplaced if pending.is_empty() => Ok(SaveAction::NoWrite),
+            SessionStatus::IdJustReplaced => Err(WebError::Superseded),
             // Buffered changes always trigger a load first, so an unloaded session has nothing to save.
-            SessionStatus::NotLoaded(_) => Ok(SaveAction::Nothing),
+            SessionStatus::NotLoaded(_) => Ok(SaveAction::NoWrite),
             SessionStatus::NoSession => {
                 let changes = pending.without_no_ops(&Default::default());
-                Ok(if changes.is_empty() { SaveAction::Nothing } else { SaveAction::Create(changes) })
+                Ok(if changes.is_empty() { SaveAction::NoWrite } else { SaveAction::Create(changes) })
             }
             SessionStatus::Live(live) => {
-                let content = live.cookie_payload();
+                let cookie = live.cookie_payload();
                 let changes = pending.without_no_ops(&live.session);
                 Ok(match changes.is_empty() {
                     _ if live.is_rotation_due(config.rotate_after_ms, now_ms) => {
-                        SaveAction::Rotate(content, changes)
+                        SaveAction::Rotate(cookie, changes)
                     }
-                    false => SaveAction::Update(content, changes),
+                    false => SaveAction::Update(cookie, changes),
                     true if live.is_touch_due(config.touch_after_percent, now_ms) => {
-                        SaveAction::Touch(content)
+                        SaveAction::Touch(cookie)
                     }
-                    true => SaveAction::Nothing,
+                    true => SaveAction::NoWrite,
                 })
             }
         }
@@ -96,24 +96,24 @@ impl RequestState {
         let SessionStatus::Live(live) = &self.status else {
             return LoginPlan::CreateSession(None, with_login(pending));
         };
-        let content = live.cookie_payload();
+        let current_cookie = live.cookie_payload();
         if live.session.principal().is_some_and(|principal| principal != auth.principal) {
             // Start from an empty session, so that the previous principal's data does not leak to the new
             // one.
             let mut session = Default::default();
             pending.apply_to(&mut session);
             return LoginPlan::CreateSession(
-                Some(content),
+                Some(current_cookie),
                 with_login(Changes::from_session_content(&session)),
             );
         }
         let mut session = live.session.clone();
         pending.apply_to(&mut session);
-        let full_copy = Box::new(with_login(Changes::from_session_content(&session)));
+        let fallback_session_changes = Box::new(with_login(Changes::from_session_content(&session)));
         LoginPlan::RotateSession {
-            content,
-            changes: with_login(pending.without_no_ops(&live.session)),
-            full_copy,
+            current_cookie,
+            login_changes: with_login(pending.without_no_ops(&live.session)),
+            fallback_session_changes,
         }
     }
 }
@@ -124,7 +124,7 @@ impl LiveSession {
     fn is_rotation_due(&self, after_ms: Option<u64>, now_ms: u64) -> bool {
         let since_ms = self.session.rotated_at_ms.max(self.session.created_at_ms);
         let age_ms = now_ms.saturating_sub(since_ms);
-        !self.id_replaced && after_ms.is_some_and(|after_ms| age_ms >= after_ms)
+        !self.is_id_replaced && after_ms.is_some_and(|after_ms| age_ms >= after_ms)
     }
 
     /// Returns true if `touch_after_percent` of the idle timeout has passed since the last recorded activity.

@@ -10,7 +10,7 @@ use crate::error::CliError;
 use crate::private_files::{create_private_dir, write_private_file};
 
 /// The name in the local cluster's only client certificate.
-pub(crate) const CLIENT_NAME: &str = "client";
+pub(crate) const DEV_CLIENT_NAME: &str = "client";
 
 /// The directory that contains a local cluster's certificates and keys.
 #[derive(Clone, Debug)]
@@ -41,8 +41,12 @@ impl TlsDir {
 
     /// Regenerates all certificates if any certificate or key is missing. `nodes` contains `(region, name)`
     /// pairs.
-    pub fn ensure_certificates(&self, cluster_id: &str, nodes: &[(String, String)]) -> Result<(), CliError> {
-        let names = nodes.iter().map(|(_, name)| name.as_str()).chain([CLIENT_NAME]);
+    pub fn ensure_certificates_exist(
+        &self,
+        cluster_id: &str,
+        nodes: &[(String, String)],
+    ) -> Result<(), CliError> {
+        let names = nodes.iter().map(|(_, name)| name.as_str()).chain([DEV_CLIENT_NAME]);
         if self.ca_path().exists()
             && names.into_iter().all(|name| self.cert_path(name).exists() && self.key_path(name).exists())
         {
@@ -61,11 +65,14 @@ impl TlsDir {
                 authority.issue_node_cert(cluster_id, region, name, &["localhost", "127.0.0.1"], validity)?;
             self.write_cert_and_key(name, &pair)?;
         }
-        self.write_cert_and_key(CLIENT_NAME, &authority.issue_client_cert(cluster_id, CLIENT_NAME, validity)?)
+        self.write_cert_and_key(
+            DEV_CLIENT_NAME,
+            &authority.issue_client_cert(cluster_id, DEV_CLIENT_NAME, validity)?,
+        )
     }
 
     fn write_cert_and_key(&self, name: &str, pair: &CertAndKey) -> Result<(), CliError> {
-        pair.write(&self.cert_path(name), &self.key_path(name))
+        pair.write_pem_files(&self.cert_path(name), &self.key_path(name))
     }
 }
 
@@ -84,7 +91,7 @@ mod tests {
     fn temp_tls_dir() -> (tempfile::TempDir, TlsDir) {
         let dir = tempfile::tempdir().unwrap();
         let tls = TlsDir::new(dir.path().join("tls"));
-        tls.ensure_certificates("dev", &[("eu".into(), "eu-1".into())]).unwrap();
+        tls.ensure_certificates_exist("dev", &[("eu".into(), "eu-1".into())]).unwrap();
         (dir, tls)
     }
 
@@ -103,7 +110,7 @@ mod tests {
     fn each_certificate_has_exactly_one_uri_san() {
         let (_dir, tls) = temp_tls_dir();
         assert_eq!(uri_sans(&tls.cert_path("eu-1")), ["sojourn://dev/node/eu/eu-1"]);
-        assert_eq!(uri_sans(&tls.cert_path(CLIENT_NAME)), ["sojourn://dev/client/client"]);
+        assert_eq!(uri_sans(&tls.cert_path(DEV_CLIENT_NAME)), ["sojourn://dev/client/client"]);
     }
 
     #[test]
@@ -118,7 +125,7 @@ mod tests {
     fn keeps_existing_certificates() {
         let (_dir, tls) = temp_tls_dir();
         let before = fs::read(tls.cert_path("eu-1")).unwrap();
-        tls.ensure_certificates("dev", &[("eu".into(), "eu-1".into())]).unwrap();
+        tls.ensure_certificates_exist("dev", &[("eu".into(), "eu-1".into())]).unwrap();
         assert_eq!(fs::read(tls.cert_path("eu-1")).unwrap(), before);
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use sojourn_client::Partial;
 
 /// The error reason that a node returns for an unknown session.
-const NOT_FOUND_REASON: &str = "SESSION_NOT_FOUND";
+const SESSION_NOT_FOUND_REASON: &str = "SESSION_NOT_FOUND";
 
 /// The error of a failed command. The variant determines the exit code:
 ///
@@ -25,7 +25,7 @@ pub enum CliError {
     Usage(String),
     /// The cluster does not exist or cannot be reached.
     #[error("{0}")]
-    Unreachable(String),
+    ClusterUnreachable(String),
     /// The request timed out. If it was a write, it may still have been applied.
     #[error("{0}")]
     TimedOut(String),
@@ -45,7 +45,7 @@ pub enum CliError {
     RevocationPending(String),
     /// A membership change was accepted, but was still in progress when the command stopped waiting.
     #[error("{0}")]
-    ChangeInProgress(String),
+    MembershipChangeInProgress(String),
     /// An I/O operation failed.
     #[error("{context}: {source}")]
     Io {
@@ -59,28 +59,28 @@ pub enum CliError {
     ChecksFailed(String),
     /// A failure that no other variant covers.
     #[error("{0}")]
-    Failed(String),
+    Other(String),
 }
 
 impl CliError {
     /// Wraps an I/O error with a description of the failed operation.
-    pub fn io(description: impl Into<String>, source: io::Error) -> Self {
+    pub fn from_io_error(description: impl Into<String>, source: io::Error) -> Self {
         Self::Io { context: description.into(), source }
     }
 
     /// Wraps an I/O error with a description of the failed operation and the path of the file.
-    pub fn file_io(description: &str, path: &Path, source: io::Error) -> Self {
-        Self::io(format!("{description} {}", path.display()), source)
+    pub fn from_file_error(description: &str, path: &Path, source: io::Error) -> Self {
+        Self::from_io_error(format!("{description} {}", path.display()), source)
     }
 
     /// Returns the process exit code for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) => 2,
-            Self::Unreachable(_) | Self::TimedOut(_) => 3,
+            Self::ClusterUnreachable(_) | Self::TimedOut(_) => 3,
             Self::Rejected { .. } => 4,
-            Self::PartialSuccess(_) | Self::RevocationPending(_) | Self::ChangeInProgress(_) => 5,
-            Self::Io { .. } | Self::ChecksFailed(_) | Self::Failed(_) => 1,
+            Self::PartialSuccess(_) | Self::RevocationPending(_) | Self::MembershipChangeInProgress(_) => 5,
+            Self::Io { .. } | Self::ChecksFailed(_) | Self::Other(_) => 1,
         }
     }
 
@@ -106,7 +106,7 @@ impl CliError {
     /// suggest a fix. Returns other errors unchanged.
     pub fn with_not_found_hint(self, namespace: &str, region: &str) -> Self {
         let Self::Rejected { reason, message } = self else { return self };
-        if reason != NOT_FOUND_REASON {
+        if reason != SESSION_NOT_FOUND_REASON {
             return Self::Rejected { reason, message };
         }
         let message = format!(
@@ -121,15 +121,15 @@ impl CliError {
     pub(crate) fn reason_code(&self) -> &str {
         match self {
             Self::Usage(_) => "USAGE",
-            Self::Unreachable(_) => "UNREACHABLE",
+            Self::ClusterUnreachable(_) => "UNREACHABLE",
             Self::TimedOut(_) => "TIMED_OUT",
             Self::Rejected { reason, .. } => reason,
             Self::PartialSuccess(partial) => &partial.details.reason,
             Self::RevocationPending(_) => "NOT_APPLIED_YET",
-            Self::ChangeInProgress(_) => "UNFINISHED",
+            Self::MembershipChangeInProgress(_) => "UNFINISHED",
             Self::Io { .. } => "IO",
             Self::ChecksFailed(_) => "CHECKS_FAILED",
-            Self::Failed(_) => "FAILED",
+            Self::Other(_) => "FAILED",
         }
     }
 }
@@ -152,9 +152,9 @@ impl From<sojourn_client::Error> for CliError {
         match error {
             // A reason means that a node did respond, and its message describes what is unavailable.
             sojourn_client::Error::Unavailable(details) if !details.reason.is_empty() => {
-                Self::Unreachable(details.to_string())
+                Self::ClusterUnreachable(details.to_string())
             }
-            sojourn_client::Error::Unavailable(_) => Self::Unreachable(format!(
+            sojourn_client::Error::Unavailable(_) => Self::ClusterUnreachable(format!(
                 "no node could be reached: {error}; check that the cluster is running and reachable"
             )),
             sojourn_client::Error::DeadlineExceeded => Self::TimedOut(error.to_string()),

@@ -14,7 +14,7 @@ pub fn now() -> Instant {
 
 /// Returns the current time in milliseconds since the Unix epoch.
 #[allow(clippy::disallowed_methods, reason = "the command line is outside the simulation")]
-pub fn unix_ms() -> u64 {
+pub fn now_unix_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

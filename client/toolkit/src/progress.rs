@@ -9,9 +9,9 @@ use crate::output::Output;
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A one-line progress spinner. It is hidden when the output is not interactive.
-pub struct Progress(ProgressBar);
+pub struct ProgressSpinner(ProgressBar);
 
-impl Progress {
+impl ProgressSpinner {
     /// Starts the spinner, which is cleared again on drop.
     pub fn new(output: &Output) -> Self {
         let bar = ProgressBar::new_spinner();
@@ -26,12 +26,12 @@ impl Progress {
     }
 
     /// Shows `text` next to the spinner, replacing the previous message.
-    pub fn set_step(&self, text: impl Into<String>) {
+    pub fn set_message(&self, text: impl Into<String>) {
         self.0.set_message(text.into());
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressSpinner {
     fn drop(&mut self) {
         self.0.finish_and_clear();
     }

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-const SECOND_NS: u64 = 1_000_000_000;
+const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 
 /// A lock-free rate limiter, modeled as a leaky bucket: each event adds to the bucket, which drains at the
 /// allowed rate.
@@ -14,7 +14,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 pub struct RateLimiter {
     /// The time at which the leaky bucket will have drained completely, in nanoseconds of the monotonic
     /// clock.
-    empty_at_ns: AtomicU64,
+    bucket_empty_at_ns: AtomicU64,
 }
 
 impl RateLimiter {
@@ -24,10 +24,10 @@ impl RateLimiter {
     /// # Errors
     /// Returns how long to wait until an event would be admitted.
     pub fn try_acquire(&self, now: Duration, per_second: u32, burst_s: u64) -> Result<(), Duration> {
-        let full_ns = full_at_ns(now, burst_s);
-        let with_event = |empty_at_ns| empty_at_after(empty_at_ns, now, per_second, 1);
+        let full_ns = full_bucket_drain_time_ns(now, burst_s);
+        let with_event = |empty_at_ns| drain_time_after_events_ns(empty_at_ns, now, per_second, 1);
         let add_if_room = |empty_at_ns| Some(with_event(empty_at_ns)).filter(|later_ns| *later_ns <= full_ns);
-        self.empty_at_ns
+        self.bucket_empty_at_ns
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_if_room)
             .map(drop)
             .map_err(|empty_at_ns| Duration::from_nanos(with_event(empty_at_ns) - full_ns))
@@ -35,32 +35,32 @@ impl RateLimiter {
 
     /// Returns whether [`Self::try_acquire`] would admit an event, without counting one.
     pub fn has_capacity(&self, now: Duration, per_second: u32, burst_s: u64) -> bool {
-        let empty_at_ns = self.empty_at_ns.load(Ordering::Relaxed);
-        empty_at_after(empty_at_ns, now, per_second, 1) <= full_at_ns(now, burst_s)
+        let empty_at_ns = self.bucket_empty_at_ns.load(Ordering::Relaxed);
+        drain_time_after_events_ns(empty_at_ns, now, per_second, 1) <= full_bucket_drain_time_ns(now, burst_s)
     }
 
     /// Counts events that have already happened, even if they exceed the rate limit. Any excess delays later
     /// events.
-    pub fn debit(&self, now: Duration, per_second: u32, events: u64) {
-        let add = |empty_at_ns| Some(empty_at_after(empty_at_ns, now, per_second, events));
-        let _ = self.empty_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+    pub fn record_past_events(&self, now: Duration, per_second: u32, events: u64) {
+        let add = |empty_at_ns| Some(drain_time_after_events_ns(empty_at_ns, now, per_second, events));
+        let _ = self.bucket_empty_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 }
 
 /// Returns the time at which the leaky bucket will have drained if `events` more events are added at `now`,
 /// in nanoseconds.
-fn empty_at_after(empty_at_ns: u64, now: Duration, per_second: u32, events: u64) -> u64 {
-    let interval_ns = SECOND_NS / u64::from(per_second.max(1));
-    empty_at_ns.max(nanoseconds(now)).saturating_add(interval_ns.saturating_mul(events))
+fn drain_time_after_events_ns(empty_at_ns: u64, now: Duration, per_second: u32, events: u64) -> u64 {
+    let interval_ns = NANOSECONDS_PER_SECOND / u64::from(per_second.max(1));
+    empty_at_ns.max(to_nanoseconds(now)).saturating_add(interval_ns.saturating_mul(events))
 }
 
 /// Returns the time at which the leaky bucket will have drained if it is completely full at `now`, in
 /// nanoseconds.
-fn full_at_ns(now: Duration, burst_s: u64) -> u64 {
-    nanoseconds(now).saturating_add(burst_s * SECOND_NS)
+fn full_bucket_drain_time_ns(now: Duration, burst_s: u64) -> u64 {
+    to_nanoseconds(now).saturating_add(burst_s * NANOSECONDS_PER_SECOND)
 }
 
-fn nanoseconds(time: Duration) -> u64 {
+fn to_nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn a_debit_delays_later_events() {
         let limiter = RateLimiter::default();
-        limiter.debit(Duration::ZERO, 50, 149);
+        limiter.record_past_events(Duration::ZERO, 50, 149);
         assert_eq!(limiter.try_acquire(Duration::ZERO, 50, 1), Err(Duration::from_secs(2)));
         assert!(limiter.try_acquire(Duration::from_secs(2), 50, 1).is_ok());
     }
@@ -99,7 +99,7 @@ mod tests {
             let now = Duration::from_millis(now_ms);
             let has_capacity = limiter.has_capacity(now, 100, 1);
             if has_capacity {
-                limiter.debit(now, 100, 1);
+                limiter.record_past_events(now, 100, 1);
             }
             has_capacity
         };

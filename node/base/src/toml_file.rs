@@ -15,28 +15,28 @@ use crate::config_error::ConfigError;
 struct Setting {
     section: String,
     key: String,
-    span: Range<usize>,
+    value_span: Range<usize>,
     string_value: Option<String>,
 }
 
 /// Parses TOML text into `T`. Durations and sizes may have units, such as `"30m"`, and errors name the
 /// invalid setting.
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
-    let text = replace_quantities(text)?;
+    let text = replace_quantities_with_numbers(text)?;
     // Parse the rewritten text again, because the replacements shift the byte offsets that errors refer to.
     let settings = parse_settings(&text)?;
     toml::from_str(&text).map_err(|error: toml::de::Error| {
         let offset = error_offset(&error);
-        match settings.iter().find(|setting| setting.span.contains(&offset)) {
+        match settings.iter().find(|setting| setting.value_span.contains(&offset)) {
             Some(setting) => setting.to_config_error(&text, error.message()),
-            None => malformed_at(&text, offset, error.message()),
+            None => malformed_error_at(&text, offset, error.message()),
         }
     })
 }
 
 /// Replaces strings such as `"30m"` and `"2GiB"` with numbers of milliseconds or bytes. The result has the
 /// same line numbers, so errors still point to the right line.
-fn replace_quantities(text: &str) -> Result<String, ConfigError> {
+fn replace_quantities_with_numbers(text: &str) -> Result<String, ConfigError> {
     let mut replaced = String::with_capacity(text.len());
     let mut copied_up_to = 0;
     for setting in parse_settings(text)? {
@@ -45,17 +45,17 @@ fn replace_quantities(text: &str) -> Result<String, ConfigError> {
         else {
             continue;
         };
-        replaced += &text[copied_up_to..setting.span.start];
+        replaced += &text[copied_up_to..setting.value_span.start];
         replaced += &number.to_string();
-        copied_up_to = setting.span.end;
+        copied_up_to = setting.value_span.end;
     }
     Ok(replaced + &text[copied_up_to..])
 }
 
 /// Returns the settings of all sections, ordered by their position in `text`.
 fn parse_settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
-    let file =
-        DeTable::parse(text).map_err(|error| malformed_at(text, error_offset(&error), error.message()))?;
+    let file = DeTable::parse(text)
+        .map_err(|error| malformed_error_at(text, error_offset(&error), error.message()))?;
     let mut settings = Vec::new();
     for (section, value) in file.get_ref() {
         let tables: Vec<&DeTable<'_>> = match value.get_ref() {
@@ -65,11 +65,11 @@ fn parse_settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
         settings.extend(tables.into_iter().flatten().map(|(key, value)| Setting {
             section: section.get_ref().to_string(),
             key: key.get_ref().to_string(),
-            span: value.span(),
+            value_span: value.span(),
             string_value: value.get_ref().as_str().map(str::to_owned),
         }));
     }
-    settings.sort_by_key(|setting| setting.span.start);
+    settings.sort_by_key(|setting| setting.value_span.start);
     Ok(settings)
 }
 
@@ -94,7 +94,7 @@ impl Setting {
     }
 
     fn to_config_error(&self, text: &str, problem: &str) -> ConfigError {
-        malformed_at(text, self.span.start, &format!("{}.{}: {problem}", self.section, self.key))
+        malformed_error_at(text, self.value_span.start, &format!("{}.{}: {problem}", self.section, self.key))
     }
 }
 
@@ -104,7 +104,7 @@ fn error_offset(error: &toml::de::Error) -> usize {
 
 /// Builds a one-line error for the byte `offset` in `text`. It omits the parser's source excerpt, which could
 /// contain a secret.
-fn malformed_at(text: &str, offset: usize, detail: &str) -> ConfigError {
+fn malformed_error_at(text: &str, offset: usize, detail: &str) -> ConfigError {
     let line = text.get(..offset).map_or(1, |before| 1 + before.matches('\n').count());
     ConfigError::Malformed { line, detail: detail.replace('\n', " ") }
 }

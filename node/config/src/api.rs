@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use sojourn_base::config_error::ConfigError;
-use sojourn_base::security::identity::valid_name;
+use sojourn_base::security::identity::is_valid_name;
 use sojourn_model::tokens::TokenAlgorithm;
 
 /// Settings for request limits, the change feed, and the HTTP port for health probes and metrics (the
@@ -98,7 +98,7 @@ impl Default for ApiConfig {
 
 impl ApiConfig {
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
-        if let Some(client) = self.token_clients.keys().find(|client| !valid_name(client)) {
+        if let Some(client) = self.token_clients.keys().find(|client| !is_valid_name(client)) {
             return Err(ConfigError::OutOfRange {
                 field: "api.token_clients".to_owned(),
                 actual: format!("{client:?}"),

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 /// The highest allowed value of `audit.files_max`.
-pub const AUDIT_FILES_MAX: u32 = 10_000;
+pub const AUDIT_FILES_MAX_CEILING: u32 = 10_000;
 
 /// What happens to audited requests while the audit log cannot be written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum OnFailure {
+pub enum AuditFailureAction {
     /// Serve the requests without auditing them. Once the log is writable again, it records how many lines
     /// were lost.
     #[default]
@@ -27,7 +27,7 @@ pub struct AuditConfig {
     pub file: PathBuf,
     /// Whether audited requests are served (`continue`) or rejected (`refuse`) while the log cannot be
     /// written. Default: `continue`.
-    pub on_failure: OnFailure,
+    pub on_failure: AuditFailureAction,
     /// The size at which the log file is rotated, in bytes. Default: 100 MiB.
     pub file_bytes_max: u64,
     /// The number of log files to keep, including the current one. Default: 10.
@@ -38,9 +38,13 @@ impl Default for AuditConfig {
     fn default() -> Self {
         Self {
             file: PathBuf::new(),
-            on_failure: OnFailure::Continue,
+            on_failure: AuditFailureAction::Continue,
             file_bytes_max: 100 << 20,
             files_max: 10,
         }
     }
 }
+
+#[deprecated(note = "renamed to `AuditFailureAction`")]
+#[doc(hidden)]
+pub type OnFailure = AuditFailureAction;

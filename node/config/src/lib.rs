@@ -26,10 +26,15 @@ use sojourn_storage::store::StoreConfig;
 
 pub use access::AccessConfig;
 pub use api::ApiConfig;
-pub use audit::{AUDIT_FILES_MAX, AuditConfig, OnFailure};
+pub use audit::{AUDIT_FILES_MAX_CEILING, AuditConfig, AuditFailureAction};
 pub use node::{KeyFiles, NodeConfig};
 pub use redis::{AfterDelete, PrefixConfig, RedisConfig};
 pub use sojourn_base::config_error::ConfigError;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::audit::OnFailure;
 
 /// A node's complete configuration. A file may omit any setting that has a default.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -100,7 +105,7 @@ impl Config {
     /// allowed values.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let mut config: Self = sojourn_base::toml_file::parse(text)?;
-        config.expand_home(std::env::home_dir().as_deref())?;
+        config.expand_home_directory(std::env::home_dir().as_deref())?;
         config.node.expand_variables(|name| std::env::var(name).ok())?;
         config.validate()?;
         Ok(config)
@@ -113,14 +118,14 @@ impl Config {
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.node.validate()?;
         self.transport.validate()?;
-        in_section("session", self.session.validate())?;
-        in_section("engine", self.engine.validate())?;
-        in_section("store", self.store.validate())?;
-        in_section("replication", self.replication.validate())?;
-        in_section("membership", self.membership.validate())?;
+        attribute_error_to_section("session", self.session.validate())?;
+        attribute_error_to_section("engine", self.engine.validate())?;
+        attribute_error_to_section("store", self.store.validate())?;
+        attribute_error_to_section("replication", self.replication.validate())?;
+        attribute_error_to_section("membership", self.membership.validate())?;
         self.api.validate()?;
         ConfigError::check_range("audit.file_bytes_max", self.audit.file_bytes_max, 1 << 20, 1 << 40)?;
-        ConfigError::check_range("audit.files_max", self.audit.files_max, 1, AUDIT_FILES_MAX)?;
+        ConfigError::check_range("audit.files_max", self.audit.files_max, 1, AUDIT_FILES_MAX_CEILING)?;
         self.redis.validate()?;
         self.telemetry.validate()
     }
@@ -128,7 +133,7 @@ impl Config {
     /// Returns a complete TOML configuration with all defaults, and example values for the settings that have
     /// no default.
     #[must_use]
-    pub fn default_text() -> String {
+    pub fn default_toml() -> String {
         let example = Self {
             node: NodeConfig::example(),
             tls: TlsFiles {
@@ -154,11 +159,19 @@ impl Config {
     }
 }
 
-fn in_section<E: std::fmt::Display>(
+fn attribute_error_to_section<E: std::fmt::Display>(
     section: &'static str,
     outcome: Result<(), E>,
 ) -> Result<(), ConfigError> {
     outcome.map_err(|error| ConfigError::Section { section, detail: error.to_string() })
+}
+
+impl Config {
+    #[deprecated(note = "renamed to `default_toml`")]
+    #[doc(hidden)]
+    pub fn default_text() -> String {
+        Self::default_toml()
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sojourn_base::config_error::ConfigError;
-use sojourn_base::security::identity::valid_name;
+use sojourn_base::security::identity::is_valid_name;
 use sojourn_base::security::keys::{ClusterKey, KeyError};
 use sojourn_base::security::{IdKeys, PeerIdentity};
 use sojourn_base::transport::PeerRoutes;
@@ -134,21 +134,21 @@ fn default_bootstrap_wait_ms() -> u64 {
 impl NodeConfig {
     /// Returns the address at which clients and other nodes reach this node.
     #[must_use]
-    pub fn advertised(&self) -> &str {
+    pub fn advertised_address(&self) -> &str {
         self.advertise.as_deref().unwrap_or(&self.listen)
     }
 
     /// Returns the host of the advertised address, without the brackets of an IPv6 address.
     #[must_use]
     pub fn advertised_host(&self) -> &str {
-        split_address(self.advertised()).map_or(self.advertised(), |(host, _)| host)
+        split_address(self.advertised_address()).map_or(self.advertised_address(), |(host, _)| host)
     }
 
     /// Returns whether the advertised address is a wildcard such as `0.0.0.0`, which other machines cannot
     /// connect to.
     #[must_use]
     pub fn advertises_wildcard_address(&self) -> bool {
-        let host = split_address(self.advertised()).map(|(host, _)| host.parse::<IpAddr>());
+        let host = split_address(self.advertised_address()).map(|(host, _)| host.parse::<IpAddr>());
         matches!(host, Some(Ok(host)) if host.is_unspecified())
     }
 
@@ -162,7 +162,7 @@ impl NodeConfig {
     /// `seeds` have not responded. `None` means that it waits indefinitely.
     #[must_use]
     pub fn bootstrap_wait(&self) -> Option<Duration> {
-        let has_others = self.seeds.iter().any(|seed| seed != self.advertised());
+        let has_others = self.seeds.iter().any(|seed| seed != self.advertised_address());
         let wait = Duration::from_millis(self.bootstrap_wait_ms);
         (self.founder.is_none() || !has_others).then_some(wait)
     }
@@ -224,7 +224,7 @@ impl NodeConfig {
             validate_name("node.zone", &self.zone)?;
         }
         validate_address("node.listen", &self.listen)?;
-        validate_dial_address("node.advertise", self.advertised())?;
+        validate_dial_address("node.advertise", self.advertised_address())?;
         ConfigError::check_range("node.weight", self.weight, 1, 1_000)?;
         self.seeds.iter().try_for_each(|seed| validate_dial_address("node.seeds", seed))?;
         let routes = self.routes.values().flat_map(|nodes| nodes.values());
@@ -234,7 +234,7 @@ impl NodeConfig {
             validate_name("node.founder", founder)?;
             let contradicts = self.bootstrap && *founder != self.name;
             let allowed = "this node's name or no value, because node.bootstrap is true";
-            ensure_valid(!contradicts, "node.founder", founder, allowed)?;
+            require_valid_setting(!contradicts, "node.founder", founder, allowed)?;
         }
         if !self.is_bootstrap_node() && self.seeds.is_empty() {
             return Err(ConfigError::OutOfRange {
@@ -248,21 +248,21 @@ impl NodeConfig {
 }
 
 fn validate_name(field: &str, value: &str) -> Result<(), ConfigError> {
-    ensure_valid(valid_name(value), field, value, "1 to 64 characters from [a-z0-9_.-]")
+    require_valid_setting(is_valid_name(value), field, value, "1 to 64 characters from [a-z0-9_.-]")
 }
 
 fn validate_address(field: &str, value: &str) -> Result<(), ConfigError> {
-    check_address(value).or_else(|allowed| ensure_valid(false, field, value, &allowed))
+    check_address(value).or_else(|allowed| require_valid_setting(false, field, value, &allowed))
 }
 
 /// Validates an address that others connect to, which therefore must have a nonzero port.
 pub(super) fn validate_dial_address(field: &str, value: &str) -> Result<(), ConfigError> {
     validate_address(field, value)?;
     let has_port = split_address(value).is_some_and(|(_, port)| port > 0);
-    ensure_valid(has_port, field, value, "host:port with a port from 1 to 65535")
+    require_valid_setting(has_port, field, value, "host:port with a port from 1 to 65535")
 }
 
-fn ensure_valid(valid: bool, field: &str, value: &str, allowed: &str) -> Result<(), ConfigError> {
+fn require_valid_setting(valid: bool, field: &str, value: &str, allowed: &str) -> Result<(), ConfigError> {
     if valid {
         return Ok(());
     }
@@ -283,5 +283,13 @@ impl NodeConfig {
     #[doc(hidden)]
     pub fn founds(&self) -> bool {
         self.is_bootstrap_node()
+    }
+}
+
+impl NodeConfig {
+    #[deprecated(note = "renamed to `advertised_address`")]
+    #[doc(hidden)]
+    pub fn advertised(&self) -> &str {
+        self.advertised_address()
     }
 }

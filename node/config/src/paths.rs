@@ -12,7 +12,7 @@ impl Config {
     /// empty string as its user name.
     pub fn redis_password_files(&self) -> BTreeMap<String, PasswordFile> {
         let mut files = password_files_by_user("redis.users", &self.redis.users);
-        files.extend(unnamed_password_file("redis.password_file", &self.redis.password_file));
+        files.extend(default_user_password_file("redis.password_file", &self.redis.password_file));
         files
     }
 
@@ -25,12 +25,12 @@ impl Config {
     /// Returns a map with the web console's password file, whose user name is the empty string. The map is
     /// empty if no file is configured.
     pub fn console_password_files(&self) -> BTreeMap<String, PasswordFile> {
-        unnamed_password_file("api.console_password_file", &self.api.console_password_file)
+        default_user_password_file("api.console_password_file", &self.api.console_password_file)
     }
 
     /// Expands a leading `~` in every configured path to the `home` directory.
-    pub(super) fn expand_home(&mut self, home: Option<&Path>) -> Result<(), ConfigError> {
-        for (field, path) in self.paths_mut() {
+    pub(super) fn expand_home_directory(&mut self, home: Option<&Path>) -> Result<(), ConfigError> {
+        for (field, path) in self.configured_paths_mut() {
             // Leave an existing path unchanged: earlier releases created a directory that is literally named
             // `~`, and its data must remain usable.
             if !path.as_os_str().as_encoded_bytes().starts_with(b"~") || path.exists() {
@@ -47,7 +47,7 @@ impl Config {
         Ok(())
     }
 
-    fn paths_mut(&mut self) -> Vec<(&'static str, &mut PathBuf)> {
+    fn configured_paths_mut(&mut self) -> Vec<(&'static str, &mut PathBuf)> {
         let mut paths = vec![
             ("node.data_dir", &mut self.node.data_dir),
             ("tls.cert_file", &mut self.tls.cert_file),
@@ -76,11 +76,11 @@ fn password_files_by_user(
     paths: &BTreeMap<String, PathBuf>,
 ) -> BTreeMap<String, PasswordFile> {
     let file =
-        |user, path: &PathBuf| PasswordFile { path: path.clone(), setting: format!("{setting}.{user}") };
+        |user, path: &PathBuf| PasswordFile { path: path.clone(), setting_name: format!("{setting}.{user}") };
     paths.iter().map(|(user, path)| (user.clone(), file(user, path))).collect()
 }
 
-fn unnamed_password_file(setting: &str, path: &Path) -> BTreeMap<String, PasswordFile> {
-    let file = PasswordFile { path: path.to_owned(), setting: setting.to_owned() };
+fn default_user_password_file(setting: &str, path: &Path) -> BTreeMap<String, PasswordFile> {
+    let file = PasswordFile { path: path.to_owned(), setting_name: setting.to_owned() };
     (!path.as_os_str().is_empty()).then(|| (String::new(), file)).into_iter().collect()
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use sojourn_base::config_error::ConfigError;
-use sojourn_base::security::identity::valid_name;
+use sojourn_base::security::identity::is_valid_name;
 
 /// Settings for the port that serves Redis clients.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -112,14 +112,14 @@ impl RedisConfig {
             return Err(invalid_setting_error("redis.sentinel_master_name", master_name, allowed));
         }
         ConfigError::check_range("redis.connections_max", self.connections_max, 1, 1 << 20)?;
-        if let Some(user) = self.users.keys().find(|user| !valid_name(user)) {
+        if let Some(user) = self.users.keys().find(|user| !is_valid_name(user)) {
             return Err(invalid_setting_error(
                 "redis.users",
                 user,
                 "names of 1 to 64 characters from [a-z0-9_.-]",
             ));
         }
-        let is_local_only = self.listen.is_empty() || is_loopback(&self.listen);
+        let is_local_only = self.listen.is_empty() || is_loopback_address(&self.listen);
         let is_safe = is_local_only || self.tls && self.has_password();
         if !is_safe {
             let allowed = "a loopback address such as 127.0.0.1:6379, unless redis.tls is true and either \
@@ -138,7 +138,7 @@ fn invalid_setting_error(field: &str, actual: &str, allowed: &str) -> ConfigErro
     }
 }
 
-fn is_loopback(address: &str) -> bool {
+fn is_loopback_address(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

@@ -23,7 +23,7 @@ cluster_key_file = "cluster.key"
 #[test]
 fn minimal_config_uses_defaults() {
     let config = Config::parse(MINIMAL_CONFIG).unwrap();
-    assert_eq!(config.node.advertised(), "127.0.0.1:7001");
+    assert_eq!(config.node.advertised_address(), "127.0.0.1:7001");
     assert_eq!(config.node.weight, 1);
     assert_eq!(config.node.routes["us"]["us-1"], "127.0.0.1:8101");
     assert_eq!(config.api.call_timeout_default_ms, 5_000);
@@ -31,7 +31,7 @@ fn minimal_config_uses_defaults() {
 
 #[test]
 fn default_config_round_trips() {
-    let text = Config::default_text();
+    let text = Config::default_toml();
     let config = Config::parse(&text).unwrap();
     assert_eq!(toml::to_string(&config).unwrap(), text);
     assert!(text.contains("connections_max = "), "{text}");
@@ -40,7 +40,7 @@ fn default_config_round_trips() {
 #[test]
 fn docs_list_every_key_with_its_default() {
     let page = sojourn_docs::Page::read("docs/reference/configuration.md").unwrap();
-    let printed: toml::Table = Config::default_text().parse().unwrap();
+    let printed: toml::Table = Config::default_toml().parse().unwrap();
     for (section, keys) in &printed {
         let keys = keys.as_table().unwrap().iter();
         let printed: BTreeMap<_, _> =
@@ -112,13 +112,13 @@ fn nodes_can_share_config_except_name_and_region() {
         "advertise = \"{name}.{region}.example:7001\"\nfounder = \"eu-1\"\nseeds = [\"eu-1.eu.example:7001\", \"us-1.us.example:7001\"]",
     );
     let founder = Config::parse(&shared).unwrap().node;
-    assert_eq!(founder.advertised(), "eu-1.eu.example:7001");
+    assert_eq!(founder.advertised_address(), "eu-1.eu.example:7001");
     assert!(founder.is_bootstrap_node());
     assert_eq!(founder.bootstrap_wait(), None, "it never founds a cluster without the others' word");
     let other =
         shared.replace("name = \"eu-1\"", "name = \"us-1\"").replace("region = \"eu\"", "region = \"us\"");
     let other = Config::parse(&other).unwrap().node;
-    assert_eq!((other.advertised(), other.is_bootstrap_node()), ("us-1.us.example:7001", false));
+    assert_eq!((other.advertised_address(), other.is_bootstrap_node()), ("us-1.us.example:7001", false));
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn reads_name_and_region_from_environment() {
     };
     let node = node_with_env(&[("POD_NAME", "eu-3"), ("REGION", "eu")]).unwrap();
     assert_eq!(
-        (node.name.as_str(), node.region.as_str(), node.advertised()),
+        (node.name.as_str(), node.region.as_str(), node.advertised_address()),
         ("eu-3", "eu", "eu-3.eu.example:7001")
     );
     for variables in [&[("POD_NAME", "eu-3")][..], &[("POD_NAME", "eu-3"), ("REGION", "")]] {
@@ -207,13 +207,15 @@ fn type_and_unit_errors_name_the_key() {
 
 #[test]
 fn expands_tilde_in_every_path() {
-    let mut file: toml::Table = Config::default_text().parse().unwrap();
+    let mut file: toml::Table = Config::default_toml().parse().unwrap();
     let settings = file.iter_mut().flat_map(|(_, section)| section.as_table_mut().unwrap());
     let paths = settings.filter(|(key, _)| key.ends_with("file") || key.ends_with("_dir"));
     let count = paths.map(|(_, value)| *value = "~/x".into()).count();
     let config: Config = file.try_into().unwrap();
     let mut expanded = config.clone();
-    expanded.expand_home(Some(Path::new("/home/ada"))).unwrap();
+    expanded.expand_home_directory(Some(Path::new("/home/ada"))).unwrap();
     assert_eq!(toml::to_string(&expanded).unwrap().matches("/home/ada/x").count(), count);
-    assert!(config.clone().expand_home(None).unwrap_err().to_string().starts_with("node.data_dir is"));
+    assert!(
+        config.clone().expand_home_directory(None).unwrap_err().to_string().starts_with("node.data_dir is")
+    );
 }

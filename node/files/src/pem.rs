@@ -15,7 +15,7 @@ const BEGIN_MARKER: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
 /// The base64 encoding of `-----BEGIN`. It reveals a PEM file that was base64-encoded as a whole, as `kubectl
 /// get secret` prints it.
-const BEGIN_IN_BASE64: &str = "LS0tLS1CRUdJT";
+const BASE64_ENCODED_BEGIN_MARKER: &str = "LS0tLS1CRUdJT";
 
 /// The reason that PEM text cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,22 +23,22 @@ pub enum PemError {
     /// The text contains no PEM block of the expected kind. The string names that kind, such as
     /// "certificate".
     #[error("it contains no PEM {0}; if it is DER or PKCS #12, convert it to PEM with openssl")]
-    Missing(&'static str),
+    MissingBlock(&'static str),
     /// The whole PEM text is base64-encoded.
     #[error("it is base64-encoded PEM; decode it with `base64 -d`")]
     Base64Encoded,
     /// The text is UTF-16 without a byte order mark.
     #[error("it is UTF-16 without a byte order mark; save it as UTF-8")]
-    Utf16,
+    Utf16WithoutBom,
     /// A block has no end marker or is not valid base64. The value is the block's number, starting at 1.
     #[error("PEM block {0} is truncated or corrupt")]
-    Corrupt(usize),
+    CorruptBlock(usize),
     /// The private key is encrypted with a passphrase.
     #[error("the private key is encrypted; decrypt it with `openssl pkey -in FILE -out NEW_FILE`")]
-    Encrypted,
+    EncryptedKey,
     /// The certificate is in OpenSSL's `TRUSTED CERTIFICATE` format, which is not supported.
     #[error("it contains a TRUSTED CERTIFICATE; convert it with `openssl x509 -in FILE -out NEW_FILE`")]
-    TrustedCertificate,
+    OpenSslTrustedCertificateFormat,
     /// The certificate chain is in the wrong order: the private key matches one of its certificates, but not
     /// the first.
     #[error(
@@ -53,17 +53,17 @@ pub enum PemError {
     #[error(
         "the key or certificate is unsupported; use X.509 v3 with ECDSA P-256 or P-384, Ed25519, or RSA 2048 to 4096"
     )]
-    Unsupported,
+    UnsupportedKeyOrCertificate,
 }
 
 /// Parses all certificates in `text`, in order.
 ///
 /// # Errors
 /// Fails if `text` contains no certificate, or if a block is corrupt or unsupported.
-pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, PemError> {
+pub fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, PemError> {
     parse_blocks(text, "certificate", |label, der| match label {
         "CERTIFICATE" => Ok(Some(der.to_vec().into())),
-        "TRUSTED CERTIFICATE" => Err(PemError::TrustedCertificate),
+        "TRUSTED CERTIFICATE" => Err(PemError::OpenSslTrustedCertificateFormat),
         _ => Ok(None),
     })
 }
@@ -72,7 +72,7 @@ pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, PemError
 ///
 /// # Errors
 /// Fails if `text` contains no revocation list, or if a block is corrupt.
-pub fn revocation_lists(text: &str) -> Result<Vec<CertificateRevocationListDer<'static>>, PemError> {
+pub fn parse_revocation_lists(text: &str) -> Result<Vec<CertificateRevocationListDer<'static>>, PemError> {
     parse_blocks(text, "CRL", |label, der| Ok((label == "X509 CRL").then(|| der.to_vec().into())))
 }
 
@@ -80,12 +80,12 @@ pub fn revocation_lists(text: &str) -> Result<Vec<CertificateRevocationListDer<'
 ///
 /// # Errors
 /// Fails if `text` contains no private key, if a key is encrypted, or if a block is corrupt.
-pub fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, PemError> {
+pub fn parse_private_key(text: &str) -> Result<PrivateKeyDer<'static>, PemError> {
     let keys = parse_blocks(text, "private key", |label, der| match label {
         "PRIVATE KEY" => Ok(Some(PrivateKeyDer::Pkcs8(der.to_vec().into()))),
         "RSA PRIVATE KEY" => Ok(Some(PrivateKeyDer::Pkcs1(der.to_vec().into()))),
         "EC PRIVATE KEY" => Ok(Some(PrivateKeyDer::Sec1(der.to_vec().into()))),
-        "ENCRYPTED PRIVATE KEY" => Err(PemError::Encrypted),
+        "ENCRYPTED PRIVATE KEY" => Err(PemError::EncryptedKey),
         _ => Ok(None),
     });
     // `parse_blocks` never returns an empty list, so this cannot panic.
@@ -96,7 +96,7 @@ pub fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, PemError> {
 ///
 /// # Errors
 /// Fails if the key does not match the first certificate, or if the key or certificate is unsupported.
-pub fn certified_key(
+pub fn build_certified_key(
     chain: &[CertificateDer<'static>],
     key: &PrivateKeyDer<'_>,
 ) -> Result<CertifiedKey, PemError> {
@@ -107,7 +107,7 @@ pub fn certified_key(
     pair(chain).map_err(|error| match error {
         _ if (1..chain.len()).any(|index| pair(&chain[index..]).is_ok()) => PemError::ReversedChain,
         rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => PemError::KeyMismatch,
-        _ => PemError::Unsupported,
+        _ => PemError::UnsupportedKeyOrCertificate,
     })
 }
 
@@ -124,9 +124,9 @@ fn parse_blocks<T>(
     content.extend(text.split_inclusive(['\n', '\r']).filter(|line| !is_comment(line)));
     let mut items = Vec::new();
     for (number, block) in (1..).zip(content.split(BEGIN_MARKER).skip(1)) {
-        let (label, rest) = block.split_once(DASHES).ok_or(PemError::Corrupt(number))?;
+        let (label, rest) = block.split_once(DASHES).ok_or(PemError::CorruptBlock(number))?;
         let (body, _) =
-            rest.split_once(&format!("-----END {label}{DASHES}")).ok_or(PemError::Corrupt(number))?;
+            rest.split_once(&format!("-----END {label}{DASHES}")).ok_or(PemError::CorruptBlock(number))?;
         // RFC 1421 headers mark OpenSSL's traditional encrypted keys.
         if body.contains("Proc-Type:") {
             // `parse` rejects this label only if it is looking for a private key. Other callers skip the
@@ -134,19 +134,19 @@ fn parse_blocks<T>(
             parse("ENCRYPTED PRIVATE KEY", &[])?;
             continue;
         }
-        items.extend(parse(label, &decode_body(body).ok_or(PemError::Corrupt(number))?)?);
+        items.extend(parse(label, &decode_block_body(body).ok_or(PemError::CorruptBlock(number))?)?);
     }
     match items.is_empty() {
         false => Ok(items),
-        true if content.trim_start().starts_with(BEGIN_IN_BASE64) => Err(PemError::Base64Encoded),
-        true if content.contains("B\0E\0G\0I\0N") => Err(PemError::Utf16),
-        true => Err(PemError::Missing(kind)),
+        true if content.trim_start().starts_with(BASE64_ENCODED_BEGIN_MARKER) => Err(PemError::Base64Encoded),
+        true if content.contains("B\0E\0G\0I\0N") => Err(PemError::Utf16WithoutBom),
+        true => Err(PemError::MissingBlock(kind)),
     }
 }
 
 /// Decodes the base64 body of a PEM block. Ignores whitespace, and also the escapes `\n` and `\r`, which JSON
 /// and environment variables substitute for line breaks.
-fn decode_body(body: &str) -> Option<Zeroizing<Vec<u8>>> {
+fn decode_block_body(body: &str) -> Option<Zeroizing<Vec<u8>>> {
     let mut digits = Zeroizing::new(String::with_capacity(body.len()));
     digits.extend(body.split(r"\n").flat_map(|line| line.split(r"\r")).flat_map(str::split_whitespace));
     STANDARD.decode(digits.as_bytes()).ok().map(Zeroizing::new)
@@ -160,7 +160,7 @@ mod tests {
     const SECOND_CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nc2Vj\nb25k\n-----END CERTIFICATE-----\n";
 
     fn certificate_contents(text: &str) -> Result<Vec<String>, PemError> {
-        Ok(certificates(text)?.iter().map(|der| String::from_utf8_lossy(der).into_owned()).collect())
+        Ok(parse_certificates(text)?.iter().map(|der| String::from_utf8_lossy(der).into_owned()).collect())
     }
 
     #[test]
@@ -190,39 +190,39 @@ mod tests {
     fn errors_name_the_cause() {
         assert_eq!(
             certificate_contents(&format!("{FIRST_CERTIFICATE}{}", &SECOND_CERTIFICATE[..35])),
-            Err(PemError::Corrupt(2))
+            Err(PemError::CorruptBlock(2))
         );
         assert_eq!(
             certificate_contents(&format!("{}{SECOND_CERTIFICATE}", &FIRST_CERTIFICATE[..35])),
-            Err(PemError::Corrupt(1))
+            Err(PemError::CorruptBlock(1))
         );
         assert_eq!(
             certificate_contents(&FIRST_CERTIFICATE.replace("Zmly", "Zm?y")),
-            Err(PemError::Corrupt(1))
+            Err(PemError::CorruptBlock(1))
         );
         assert_eq!(certificate_contents(&STANDARD.encode(FIRST_CERTIFICATE)), Err(PemError::Base64Encoded));
         assert_eq!(
             certificate_contents(&FIRST_CERTIFICATE.chars().flat_map(|c| [c, '\0']).collect::<String>()),
-            Err(PemError::Utf16)
+            Err(PemError::Utf16WithoutBom)
         );
         assert_eq!(
             certificate_contents(&FIRST_CERTIFICATE.replace("CERT", "TRUSTED CERT")),
-            Err(PemError::TrustedCertificate)
+            Err(PemError::OpenSslTrustedCertificateFormat)
         );
-        assert_eq!(private_key(FIRST_CERTIFICATE), Err(PemError::Missing("private key")));
+        assert_eq!(parse_private_key(FIRST_CERTIFICATE), Err(PemError::MissingBlock("private key")));
         let pkcs8 = FIRST_CERTIFICATE.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY");
         let traditional = FIRST_CERTIFICATE
             .replace("CERTIFICATE", "EC PRIVATE KEY")
             .replace("Zmly", "Proc-Type: 4,ENCRYPTED");
         for text in [pkcs8, traditional] {
-            assert_eq!(private_key(&text), Err(PemError::Encrypted));
+            assert_eq!(parse_private_key(&text), Err(PemError::EncryptedKey));
         }
     }
 
     proptest::proptest! {
         #[test]
         fn fuzz_arbitrary_input_never_panics(text in "(-----|BEGIN |END |PRIVATE KEY|QUJD|\\\\n|\n|#|é){0,24}") {
-            if private_key(&text).is_ok() {
+            if parse_private_key(&text).is_ok() {
                 proptest::prop_assert!(text.contains("-----END PRIVATE KEY-----"));
             }
         }

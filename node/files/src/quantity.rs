@@ -21,7 +21,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Parses a bandwidth in bits per second, such as `500kbit`, `100mbit` or `1gbit`, and returns bytes per
 /// second.
-pub fn parse_bandwidth(text: &str) -> Result<u64, String> {
+pub fn parse_bandwidth_bytes_per_second(text: &str) -> Result<u64, String> {
     let (number, unit) = split_number_and_unit(text);
     let unit_bits = match unit {
         "bit" => 1e0,
@@ -120,9 +120,9 @@ mod tests {
 
     #[test]
     fn parses_bandwidths() {
-        assert_eq!(parse_bandwidth("100mbit"), Ok(12_500_000));
-        assert_eq!(parse_bandwidth("1gbit"), Ok(125_000_000));
-        assert!(parse_bandwidth("0mbit").is_err());
-        assert!(parse_bandwidth("100").is_err());
+        assert_eq!(parse_bandwidth_bytes_per_second("100mbit"), Ok(12_500_000));
+        assert_eq!(parse_bandwidth_bytes_per_second("1gbit"), Ok(125_000_000));
+        assert!(parse_bandwidth_bytes_per_second("0mbit").is_err());
+        assert!(parse_bandwidth_bytes_per_second("100").is_err());
     }
 }

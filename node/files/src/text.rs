@@ -15,7 +15,7 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 /// # Errors
 /// Fails if the file is unreadable, too large, or not text.
 pub fn read(path: &Path) -> io::Result<Zeroizing<String>> {
-    decode(&read_bytes(path)?)
+    decode_text(&read_bytes(path)?)
 }
 
 /// Reads a PEM file as text. Invalid UTF-8 is tolerated, because some tools write comments between the PEM
@@ -25,7 +25,7 @@ pub fn read(path: &Path) -> io::Result<Zeroizing<String>> {
 /// Fails if the file is unreadable or too large.
 pub fn read_pem(path: &Path) -> io::Result<Zeroizing<String>> {
     let bytes = read_bytes(path)?;
-    Ok(decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned().into()))
+    Ok(decode_text(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned().into()))
 }
 
 /// Formats a path for an error message. Hides the path if it looks like a secret that was pasted instead of a
@@ -48,7 +48,7 @@ fn read_bytes(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     Ok(bytes)
 }
 
-fn decode(bytes: &[u8]) -> io::Result<Zeroizing<String>> {
+fn decode_text(bytes: &[u8]) -> io::Result<Zeroizing<String>> {
     let text = match bytes {
         [0xFF, 0xFE, units @ ..] => decode_utf16(units, u16::from_le_bytes)?,
         [0xFE, 0xFF, units @ ..] => decode_utf16(units, u16::from_be_bytes)?,
@@ -92,7 +92,7 @@ mod tests {
         let utf16 =
             |to_bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(to_bytes).collect::<Vec<_>>();
         for bytes in [TEXT.into(), marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-            assert_eq!(*decode(&bytes).unwrap(), TEXT);
+            assert_eq!(*decode_text(&bytes).unwrap(), TEXT);
         }
     }
 
@@ -104,7 +104,7 @@ mod tests {
             (b"\xff\xfep\0a", "not valid UTF-16"),
             (b"\xff\xfe\0\0p\0\0\0", "binary"),
         ] {
-            let error = decode(bytes).unwrap_err().to_string();
+            let error = decode_text(bytes).unwrap_err().to_string();
             assert!(error.contains(cause), "{error}");
         }
     }

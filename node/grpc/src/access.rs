@@ -20,12 +20,12 @@ pub(super) trait RequiresGrant {
 
 /// Wraps `messages` so that the stream ends with `NOT_GRANTED` when the client loses the grant behind
 /// `permit`. No message is sent after that.
-pub(super) fn end_when_grant_removed<T>(
+pub(super) fn end_stream_when_grant_removed<T>(
     messages: impl Stream<Item = Result<T, Status>>,
     permit: Permit<'static>,
 ) -> impl Stream<Item = Result<T, Status>> {
     stream::try_unfold(
-        (Box::pin(messages), Box::pin(permit.wait_until_revoked())),
+        (Box::pin(messages), Box::pin(permit.wait_until_role_revoked())),
         |(mut messages, mut revoked)| async {
             // `biased` checks for the removal first, so a message that is already available cannot follow it.
             let message = tokio::select! {
@@ -39,7 +39,7 @@ pub(super) fn end_when_grant_removed<T>(
 }
 
 /// A response that may mention namespaces which the client is not allowed to see.
-pub(super) trait FilterByGrants: Sized {
+pub(super) trait FilterNamespacesByGrants: Sized {
     /// Removes from this response the namespaces for which the caller has no grant. The default
     /// implementation removes nothing.
     fn filter_for_caller(self, _: &Caller) -> Self {
@@ -95,22 +95,22 @@ without_role! {
     "/sojourn.token.v1.TokenService/GetKeys": token::v1::GetKeysRequest;
 }
 
-impl FilterByGrants for directory::v1::ListSessionsResponse {}
-impl FilterByGrants for directory::v1::EndSessionResponse {}
-impl FilterByGrants for directory::v1::EndAllSessionsResponse {}
-impl FilterByGrants for directory::v1::EndNamespaceResponse {}
-impl FilterByGrants for directory::v1::ReceiptResponse {}
-impl FilterByGrants for directory::v1::GetPolicyResponse {}
-impl FilterByGrants for directory::v1::SetPolicyResponse {}
+impl FilterNamespacesByGrants for directory::v1::ListSessionsResponse {}
+impl FilterNamespacesByGrants for directory::v1::EndSessionResponse {}
+impl FilterNamespacesByGrants for directory::v1::EndAllSessionsResponse {}
+impl FilterNamespacesByGrants for directory::v1::EndNamespaceResponse {}
+impl FilterNamespacesByGrants for directory::v1::ReceiptResponse {}
+impl FilterNamespacesByGrants for directory::v1::GetPolicyResponse {}
+impl FilterNamespacesByGrants for directory::v1::SetPolicyResponse {}
 
-impl FilterByGrants for directory::v1::ListPoliciesResponse {
+impl FilterNamespacesByGrants for directory::v1::ListPoliciesResponse {
     fn filter_for_caller(mut self, caller: &Caller) -> Self {
         self.policies.retain(|policy| caller.can_see_namespace(&policy.namespace));
         self
     }
 }
 
-impl FilterByGrants for export::v1::ListNamespacesResponse {
+impl FilterNamespacesByGrants for export::v1::ListNamespacesResponse {
     fn filter_for_caller(mut self, caller: &Caller) -> Self {
         self.live_records.retain(|namespace, _| caller.can_see_namespace(namespace));
         self.ended_records.retain(|namespace, _| caller.can_see_namespace(namespace));

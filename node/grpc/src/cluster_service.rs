@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::Stream;
 use futures::stream::StreamExt;
 use sojourn_base::security::NodeTls;
-use sojourn_base::telemetry::{BOUNDS_US, Logs};
+use sojourn_base::telemetry::{LATENCY_BUCKET_BOUNDS_US, Logs};
 use sojourn_membership::{Membership, MembershipHandle, Node, NodeState};
 use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_proto::cluster::v1 as pb;
@@ -21,16 +21,16 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::diagnostics;
-use super::handler::Handler;
-use super::keep_alive::keep_alive;
+use super::handler::RequestHandler;
+use super::keep_alive::with_keepalive_messages;
 use super::status::{Failure, Reason};
 use super::timeout;
 
 /// Describes the node's disk encryption key and session ID hashing keys, for status responses. It contains no
 /// key material.
 #[derive(Clone)]
-pub(super) struct KeysInUse {
-    pub(super) disk_key: pb::DiskKey,
+pub(super) struct CryptoKeySummary {
+    pub(super) disk_key_kind: pb::DiskKey,
     /// The fingerprints of the keys with which the node hashes session IDs. The key for new sessions comes
     /// first.
     pub(super) id_key_fingerprints: Vec<String>,
@@ -38,13 +38,13 @@ pub(super) struct KeysInUse {
 
 /// The implementation of the gRPC `ClusterService`.
 pub(super) struct ClusterServiceImpl {
-    pub(super) handler: Arc<Handler>,
-    pub(super) members: MembershipHandle,
+    pub(super) handler: Arc<RequestHandler>,
+    pub(super) membership_handle: MembershipHandle,
     store: Arc<dyn Store>,
     tls: NodeTls,
-    logs: Option<Arc<Logs>>,
-    stopping: CancellationToken,
-    keys: KeysInUse,
+    log_control: Option<Arc<Logs>>,
+    shutdown_token: CancellationToken,
+    crypto_key_summary: CryptoKeySummary,
     /// When the service was created, on the monotonic clock.
     started_at: Duration,
 }
@@ -53,16 +53,25 @@ impl ClusterServiceImpl {
     /// Creates the service. `WatchLayout` streams end when `stopping` is canceled.
     #[must_use]
     pub(super) fn new(
-        handler: Arc<Handler>,
-        members: MembershipHandle,
+        handler: Arc<RequestHandler>,
+        membership_handle: MembershipHandle,
         store: Arc<dyn Store>,
         tls: NodeTls,
-        logs: Option<Arc<Logs>>,
-        stopping: CancellationToken,
-        keys: KeysInUse,
+        log_control: Option<Arc<Logs>>,
+        shutdown_token: CancellationToken,
+        crypto_key_summary: CryptoKeySummary,
     ) -> Self {
         let started_at = handler.coordinator.env.clock.monotonic();
-        Self { handler, members, store, tls, logs, stopping, keys, started_at }
+        Self {
+            handler,
+            membership_handle,
+            store,
+            tls,
+            log_control,
+            shutdown_token,
+            crypto_key_summary,
+            started_at,
+        }
     }
 
     fn uptime_ms(&self) -> u64 {
@@ -92,7 +101,7 @@ impl ClusterServiceImpl {
             |digest: &pb::PartitionDigest| Partition(u16::try_from(digest.partition).unwrap_or(u16::MAX));
         let estimates: Vec<Option<u64>> = digests
             .iter()
-            .map(|digest| self.handler.coordinator.engine.estimated_record_bytes(partition(digest)))
+            .map(|digest| self.handler.coordinator.engine.estimated_partition_bytes(partition(digest)))
             .collect();
         let samples =
             digests.iter().zip(&estimates).filter_map(|(digest, bytes)| Some((digest.records, (*bytes)?)));
@@ -105,8 +114,8 @@ impl ClusterServiceImpl {
             .collect()
     }
 
-    fn handover_status(&self) -> pb::Handover {
-        let handover = self.handler.replication.handover();
+    fn partition_handover_status(&self) -> pb::Handover {
+        let handover = self.handler.replication.handover_progress();
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         pb::Handover {
             partitions: count(handover.partitions),
@@ -114,7 +123,7 @@ impl ClusterServiceImpl {
         }
     }
 
-    fn sync_progress(&self) -> Option<pb::SyncProgress> {
+    fn partition_sync_progress(&self) -> Option<pb::SyncProgress> {
         let (partitions, synced) = self.handler.replication.sync_progress()?;
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         Some(pb::SyncProgress { partitions: count(partitions), synced_partitions: count(synced) })
@@ -134,7 +143,7 @@ impl ClusterServiceImpl {
                 round_trip_us: peer.round_trip_us.unwrap_or(0),
             }
         };
-        self.handler.replication.peers().into_iter().map(status).collect()
+        self.handler.replication.peer_states().into_iter().map(status).collect()
     }
 }
 
@@ -152,11 +161,11 @@ impl ClusterService for ClusterServiceImpl {
         let include_digests = request.into_inner().include_digests;
         let engine_stats = handler.coordinator.engine.stats();
         let not_ready_reasons =
-            diagnostics::not_ready_reasons(handler, &membership, self.stopping.is_cancelled());
+            diagnostics::not_ready_reasons(handler, &membership, self.shutdown_token.is_cancelled());
         let key = membership.keys.get(&handler.coordinator.router.local_replica());
         let digests = if include_digests { self.partition_digests(&membership) } else { Vec::new() };
         // If the Raft log cannot be read from disk, report zeros instead of failing the request.
-        let (raft_log_term, raft_log_index) = self.members.log_end().await.unwrap_or_default();
+        let (raft_log_term, raft_log_index) = self.membership_handle.log_end().await.unwrap_or_default();
         let (disk_bytes, disk_free_bytes) = handler.disk_usage(&self.store).await;
         Ok(Response::new(pb::GetStatusResponse {
             node: local_node.map(|node| encode_member(node, &membership)),
@@ -180,8 +189,8 @@ impl ClusterService for ClusterServiceImpl {
             peers: self.peer_statuses(&membership),
             digest_bytes: self.estimate_partition_bytes(&digests),
             digests,
-            handover: Some(self.handover_status()),
-            sync: self.sync_progress(),
+            handover: Some(self.partition_handover_status()),
+            sync: self.partition_sync_progress(),
             raft_log_term,
             raft_log_index,
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -189,22 +198,22 @@ impl ClusterService for ClusterServiceImpl {
             writes_total: handler.coordinator.counters.writes(),
             replays_total: handler.coordinator.counters.replays(),
             cpu_us_total: handler.coordinator.env.clock.cpu_us(),
-            gossip_sent_bytes_total: handler.replication.sent_bytes().gossip(),
+            gossip_sent_bytes_total: handler.replication.sent_bytes().gossip_bytes(),
             wan_sent_bytes_total: handler.replication.wan_sent_bytes_total(),
             exported_records_total: handler.coordinator.counters.exported(),
             imported_records_total: handler.coordinator.counters.imported(),
             clock_offset_ms: handler.coordinator.engine.clock_offset_ms(),
             key_fingerprint: key.map(ToString::to_string).unwrap_or_default(),
-            warnings: diagnostics::warnings(handler, &membership, &self.tls),
+            warnings: diagnostics::status_warnings(handler, &membership, &self.tls),
             certificate_expires_at_ms: self.tls.expires_at_ms(),
             calls: handler.encode_request_latencies(),
-            duration_bounds_us: BOUNDS_US.to_vec(),
+            duration_bounds_us: LATENCY_BUCKET_BOUNDS_US.to_vec(),
             ends: Some(handler.encode_ended_session_counts(&engine_stats)),
             revocations_ages: handler.encode_revocation_lags(),
             cache_bytes_max: handler.coordinator.engine.config().cache_bytes_max() as u64,
-            cores: handler.cores,
-            disk_key: self.keys.disk_key.into(),
-            id_key_fingerprints: self.keys.id_key_fingerprints.clone(),
+            cores: handler.cpu_cores,
+            disk_key: self.crypto_key_summary.disk_key_kind.into(),
+            id_key_fingerprints: self.crypto_key_summary.id_key_fingerprints.clone(),
         }))
     }
 
@@ -234,8 +243,8 @@ impl ClusterService for ClusterServiceImpl {
         _: Request<pb::WatchLayoutRequest>,
     ) -> Result<Response<Self::WatchLayoutStream>, Status> {
         let mut last = None;
-        let changes =
-            WatchStream::new(self.handler.coordinator.router.watch()).filter_map(move |membership| {
+        let changes = WatchStream::new(self.handler.coordinator.router.membership_watch()).filter_map(
+            move |membership| {
                 let layout = encode_layout(&membership);
                 let addresses = layout.nodes.iter().map(|node| (node.replica_id, node.address.clone()));
                 let addresses: Vec<(u32, String)> = addresses.collect();
@@ -246,11 +255,14 @@ impl ClusterService for ClusterServiceImpl {
                 let changed = last.as_ref() != Some(&current);
                 last = Some(current);
                 std::future::ready(changed.then_some(Ok(layout)))
-            });
+            },
+        );
         // Resend the current layout as the keepalive message. Clients ignore a layout that they already have.
         let latest = self.handler.clone();
-        let changes = keep_alive(changes, move || Ok(encode_layout(&latest.coordinator.router.membership())));
-        let until_stopped = changes.take_until(self.stopping.clone().cancelled_owned());
+        let changes = with_keepalive_messages(changes, move || {
+            Ok(encode_layout(&latest.coordinator.router.membership()))
+        });
+        let until_stopped = changes.take_until(self.shutdown_token.clone().cancelled_owned());
         Ok(Response::new(Box::pin(until_stopped)))
     }
 
@@ -258,7 +270,7 @@ impl ClusterService for ClusterServiceImpl {
         &self,
         request: Request<pb::NodeChange>,
     ) -> Result<Response<pb::NodeChangePlan>, Status> {
-        self.plan_change(request.get_ref()).map(Response::new).map_err(Failure::into_status)
+        self.preview_node_change(request.get_ref()).map(Response::new).map_err(Failure::into_status)
     }
 
     async fn change_nodes(
@@ -284,7 +296,7 @@ impl ClusterService for ClusterServiceImpl {
                 has not set up Sojourn's logging",
             )
         };
-        let logs = self.logs.as_ref().ok_or_else(|| logging_unavailable().into_status())?;
+        let logs = self.log_control.as_ref().ok_or_else(|| logging_unavailable().into_status())?;
         let caller = self.handler.caller(request.extensions());
         let entry = caller.begin_audit("SetLogFilter", "").map_err(Failure::into_status)?;
         let result = logs.set_filter(&request.into_inner().log_filter);

@@ -4,11 +4,11 @@ use sojourn_base::security::{CERTIFICATE_EXPIRY_WARNING_DAYS, KeyFingerprint, No
 use sojourn_membership::{Membership, Node, NodeState};
 use sojourn_model::session::ReplicaId;
 
-use super::handler::Handler;
+use super::handler::RequestHandler;
 
 /// Returns the reasons why the node is not ready to serve traffic. The list is empty if the node is ready.
 pub(super) fn not_ready_reasons(
-    handler: &Handler,
+    handler: &RequestHandler,
     membership: &Membership,
     is_stopping: bool,
 ) -> Vec<String> {
@@ -37,20 +37,24 @@ pub(super) fn not_ready_reasons(
             Some(NodeState::Draining) => "the node is drained: other nodes serve its partitions".to_owned(),
             _ => "the node is not an active cluster member yet".to_owned(),
         });
-    } else if !handler.coordinator.engine.is_current() {
-        reasons.push(match handler.replication.missing_entries() {
+    } else if !handler.coordinator.engine.is_caught_up() {
+        reasons.push(match handler.replication.missing_entry_count() {
             0 => "the node is catching up: it is waiting to hear from its peers".to_owned(),
             writes => format!("the node is catching up: {writes} writes are still missing"),
         });
     }
-    if let Err(error) = handler.coordinator.engine.health() {
+    if let Err(error) = handler.coordinator.engine.check_writable() {
         reasons.push(error.to_string());
     }
     reasons
 }
 
 /// Returns warnings about problems that do not prevent the node from serving traffic.
-pub(super) fn warnings(handler: &Handler, membership: &Membership, tls: &NodeTls) -> Vec<String> {
+pub(super) fn status_warnings(
+    handler: &RequestHandler,
+    membership: &Membership,
+    tls: &NodeTls,
+) -> Vec<String> {
     let connectivity = handler.replication.watch_region_connectivity().borrow().clone();
     let isolation_warning = (!connectivity.missing.is_empty()).then(|| {
         let missing = join_node_names(membership, &connectivity.missing);
@@ -65,7 +69,7 @@ pub(super) fn warnings(handler: &Handler, membership: &Membership, tls: &NodeTls
              keys.cluster_key_file on both nodes"
         )
     };
-    let days_left = tls.days_left();
+    let days_left = tls.days_until_certificate_expiry();
     let expiry_warning = (days_left < CERTIFICATE_EXPIRY_WARNING_DAYS)
         .then(|| format!("the node's certificate expires in {days_left} days; renew it"));
     let logout_rule_warning = |(prefix, created): (String, u64)| {
@@ -78,7 +82,13 @@ pub(super) fn warnings(handler: &Handler, membership: &Membership, tls: &NodeTls
         .into_iter()
         .chain(expiry_warning)
         .chain(
-            handler.coordinator.counters.redis().unprotected_families().into_iter().map(logout_rule_warning),
+            handler
+                .coordinator
+                .counters
+                .redis()
+                .prefixes_without_logout_rule()
+                .into_iter()
+                .map(logout_rule_warning),
         )
         .chain(
             membership.nodes_with_different_key(handler.coordinator.router.local_replica()).map(key_warning),

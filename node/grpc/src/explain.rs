@@ -7,29 +7,29 @@ use bytes::Bytes;
 use sojourn_base::status::REVOKE_REASON_KEY;
 use sojourn_membership::Membership;
 use sojourn_model::feed::{
-    KnownWrite, Verdict, WriteKind, counter_and_set_writes, end_by_principal, explain, explain_ended, sort,
-    writes_from_log,
+    KnownWrite, Verdict, WriteKind, counter_and_set_writes, explain, explain_ended, sort_by_time,
+    synthetic_principal_logout, writes_from_log,
 };
 use sojourn_model::session::{Dot, Liveness, ReplicaId, Session};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::explain_service_server::ExplainService;
-use sojourn_replication::{LookupMiss, ReplicaPoll};
-use sojourn_service::coordinator::Target;
+use sojourn_replication::{LookupMiss, ReplicaResponseTracker};
+use sojourn_service::coordinator::SessionTarget;
 use sojourn_service::service::Permit;
 use tonic::{Request, Response, Status};
 
 use super::access::RequiresGrant;
-use super::handler::Handler;
+use super::handler::RequestHandler;
 use super::status::{Failure, Reason};
 use super::timeout;
 
 /// The implementation of the gRPC `ExplainService`.
 pub(super) struct ExplainServiceImpl {
-    handler: Arc<Handler>,
+    handler: Arc<RequestHandler>,
 }
 
 /// The result of querying one replica for a session's record.
-enum ReplicaResponse {
+enum ReplicaFetchResult {
     Found(Bytes),
     NotFound,
     Unreachable,
@@ -37,38 +37,42 @@ enum ReplicaResponse {
 
 impl ExplainServiceImpl {
     #[must_use]
-    pub(super) fn new(handler: Arc<Handler>) -> Self {
+    pub(super) fn new(handler: Arc<RequestHandler>) -> Self {
         Self { handler }
     }
 
-    async fn explain(&self, permit: &Permit<'_>, session_id: &str) -> Result<pb::ExplainResponse, Failure> {
+    async fn explain_session(
+        &self,
+        permit: &Permit<'_>,
+        session_id: &str,
+    ) -> Result<pb::ExplainResponse, Failure> {
         let handler = &self.handler;
-        let (target, responses) = handler.locate_and_fetch(permit, session_id).await?;
-        let not_found = handler.not_found_outcome(target, &responses);
+        let (target, responses) = handler.locate_and_fetch_session(permit, session_id).await?;
+        let not_found = handler.classify_lookup_miss(target, &responses);
         let merged = handler.merge_replica_states(&responses, &not_found)?;
         // A session that has ended no longer stores its IDs, so the presented ID cannot be checked.
         if let Some(body) = merged.body().filter(|_| !merged.has_ended()) {
             let checked = handler
                 .coordinator
-                .check_id(&body.ids, target, handler.coordinator.engine.trusted_wall_ms()?)
+                .check_session_id(&body.ids, target, handler.coordinator.engine.trusted_wall_ms()?)
                 .await;
             let is_denied = |failure: &Failure| failure.reason() == Reason::SessionNotFound;
             checked.map_err(|failure| if is_denied(&failure) { not_found.into() } else { failure })?;
         }
         let (session_liveness, logout_write) = handler.effective_liveness(target, &merged).await?;
-        let mut writes = handler.write_history(target, &merged).await;
+        let mut writes = handler.reconstruct_write_history(target, &merged).await;
         writes.extend(logout_write);
         let state = merged.encode();
         let membership = handler.coordinator.router.membership();
-        let to_replica_state = |(replica, response): &(ReplicaId, ReplicaResponse)| pb::ReplicaState {
+        let to_replica_state = |(replica, response): &(ReplicaId, ReplicaFetchResult)| pb::ReplicaState {
             replica_id: replica.0.into(),
             name: node_name_and_region(&membership, *replica).0,
             region: node_name_and_region(&membership, *replica).1,
             comparison: match response {
-                ReplicaResponse::Found(replica_state) if *replica_state == state => pb::Comparison::Equal,
-                ReplicaResponse::Found(_) => pb::Comparison::Behind,
-                ReplicaResponse::NotFound => pb::Comparison::Missing,
-                ReplicaResponse::Unreachable => pb::Comparison::Unreachable,
+                ReplicaFetchResult::Found(replica_state) if *replica_state == state => pb::Comparison::Equal,
+                ReplicaFetchResult::Found(_) => pb::Comparison::Behind,
+                ReplicaFetchResult::NotFound => pb::Comparison::Missing,
+                ReplicaFetchResult::Unreachable => pb::Comparison::Unreachable,
             }
             .into(),
         };
@@ -79,19 +83,19 @@ impl ExplainServiceImpl {
             absolute_deadline_ms: merged.birth.absolute_deadline_ms,
             expires_at_ms: merged.expires_at_ms(),
             liveness: encode_liveness(session_liveness).into(),
-            writes: writes.iter().map(|it| encode_write(it, &membership)).collect(),
+            writes: writes.iter().map(|it| encode_known_write(it, &membership)).collect(),
             replicas: responses.iter().map(to_replica_state).collect(),
         })
     }
 }
 
-impl Handler {
+impl RequestHandler {
     /// Returns whether a session is live, expired or revoked, taking its principal's logouts and its
     /// namespace's policy into account. If the session was revoked through its principal or namespace,
     /// returns that revocation too, as an entry for the write history.
     async fn effective_liveness(
         &self,
-        target: Target,
+        target: SessionTarget,
         session: &Session,
     ) -> Result<(Liveness, Option<KnownWrite>), Failure> {
         let now_ms = self.coordinator.engine.trusted_wall_ms()?;
@@ -99,26 +103,27 @@ impl Handler {
         if liveness != Liveness::Live {
             return Ok((liveness, None));
         }
-        let Some(denial) = self.coordinator.find_denial(target.key, &session.encode(), now_ms).await? else {
+        let Some(denial) = self.coordinator.find_denial_reason(target.key, &session.encode(), now_ms).await?
+        else {
             return Ok((liveness, None));
         };
         Ok(match denial.to_failure(now_ms).metadata_value(REVOKE_REASON_KEY) {
-            Some(reason) => (Liveness::Revoked, Some(end_by_principal(reason))),
+            Some(reason) => (Liveness::Revoked, Some(synthetic_principal_logout(reason))),
             None => (Liveness::Expired, None),
         })
     }
 
     /// Finds the session key for the session ID `id`, and fetches the session's record from every replica.
-    async fn locate_and_fetch(
+    async fn locate_and_fetch_session(
         &self,
         permit: &Permit<'_>,
         id: &str,
-    ) -> Result<(Target, Vec<(ReplicaId, ReplicaResponse)>), Failure> {
+    ) -> Result<(SessionTarget, Vec<(ReplicaId, ReplicaFetchResult)>), Failure> {
         let mut first_candidate = None;
         // The session may have been created under any of the ID keys, so try each candidate.
-        for target in self.service.find_targets(permit, id).await? {
+        for target in self.request_service.find_candidate_targets(permit, id).await? {
             let responses = self.fetch_from_all_replicas(target).await;
-            if responses.iter().any(|(_, response)| matches!(response, ReplicaResponse::Found(_))) {
+            if responses.iter().any(|(_, response)| matches!(response, ReplicaFetchResult::Found(_))) {
                 return Ok((target, responses));
             }
             first_candidate.get_or_insert((target, responses));
@@ -128,18 +133,20 @@ impl Handler {
 
     /// Fetches a session's record from every replica, including this node. The results are sorted by replica
     /// ID.
-    async fn fetch_from_all_replicas(&self, target: Target) -> Vec<(ReplicaId, ReplicaResponse)> {
+    async fn fetch_from_all_replicas(&self, target: SessionTarget) -> Vec<(ReplicaId, ReplicaFetchResult)> {
         let mut responses = Vec::new();
         if self.coordinator.router.serves_partition(target.partition) {
             let record = self.coordinator.engine.read(target.key).await.ok().flatten();
             let response =
-                record.map_or(ReplicaResponse::NotFound, |record| ReplicaResponse::Found(record.state));
+                record.map_or(ReplicaFetchResult::NotFound, |record| ReplicaFetchResult::Found(record.state));
             responses.push((self.coordinator.router.local_replica(), response));
         }
-        for (replica, fetched) in self.replication.fetch_each(target.key).await {
+        for (replica, fetched) in self.replication.fetch_from_all_replicas(target.key).await {
             let response = match fetched {
-                Some(fetched) => fetched.state.map_or(ReplicaResponse::NotFound, ReplicaResponse::Found),
-                None => ReplicaResponse::Unreachable,
+                Some(fetched) => {
+                    fetched.state.map_or(ReplicaFetchResult::NotFound, ReplicaFetchResult::Found)
+                }
+                None => ReplicaFetchResult::Unreachable,
             };
             responses.push((replica, response));
         }
@@ -149,34 +156,38 @@ impl Handler {
 
     /// Reconstructs a session's write history from three sources: the merged state in `session`, the cached
     /// state from just before the session ended, and the superseded writes in this node's replication log.
-    async fn write_history(&self, target: Target, session: &Session) -> Vec<KnownWrite> {
+    async fn reconstruct_write_history(&self, target: SessionTarget, session: &Session) -> Vec<KnownWrite> {
         let decode = |state: &Bytes| Session::decode(state, &self.coordinator.decode_limits).ok();
         let before = self.coordinator.engine.final_state(&target.key).as_ref().and_then(decode);
         let mut writes = match &before {
             Some(before) => explain_ended(session, before),
             None => explain(session),
         };
-        let entries = self.coordinator.engine.recent_entries_for_key(target.key).await;
+        let entries = self.coordinator.engine.recent_log_entries_for_key(target.key).await;
         let entries: Vec<(Dot, Session)> =
             entries.iter().filter_map(|entry| Some((entry.dot(), decode(&entry.fragment)?))).collect();
         writes.extend(writes_from_log(session, before.as_ref(), &entries, &writes));
         writes.extend(counter_and_set_writes(session, entries));
-        sort(&mut writes);
+        sort_by_time(&mut writes);
         writes
     }
 
     /// Decides which error to report if no replica has the session. The session is reported as not found only
     /// if enough replicas responded.
-    fn not_found_outcome(&self, target: Target, responses: &[(ReplicaId, ReplicaResponse)]) -> LookupMiss {
+    fn classify_lookup_miss(
+        &self,
+        target: SessionTarget,
+        responses: &[(ReplicaId, ReplicaFetchResult)],
+    ) -> LookupMiss {
         let membership = self.coordinator.router.membership();
-        let mut poll = ReplicaPoll::new(
+        let mut poll = ReplicaResponseTracker::new(
             &membership.layout,
             target.partition,
             self.coordinator.router.local_replica(),
             |_| true,
         );
         responses.iter().for_each(|(replica, response)| {
-            poll.record_response(*replica, !matches!(response, ReplicaResponse::Unreachable))
+            poll.record_response(*replica, !matches!(response, ReplicaFetchResult::Unreachable))
         });
         poll.outcome_so_far()
     }
@@ -184,16 +195,16 @@ impl Handler {
     /// Merges the states that the replicas returned. Fails if no replica has the session.
     fn merge_replica_states(
         &self,
-        responses: &[(ReplicaId, ReplicaResponse)],
+        responses: &[(ReplicaId, ReplicaFetchResult)],
         not_found: &LookupMiss,
     ) -> Result<Session, Failure> {
         let states = responses.iter().filter_map(|(_, response)| match response {
-            ReplicaResponse::Found(state) => Some(state),
-            ReplicaResponse::NotFound | ReplicaResponse::Unreachable => None,
+            ReplicaFetchResult::Found(state) => Some(state),
+            ReplicaFetchResult::NotFound | ReplicaFetchResult::Unreachable => None,
         });
-        let merged = Session::merged(states, &self.coordinator.decode_limits)?;
+        let merged = Session::decode_and_merge(states, &self.coordinator.decode_limits)?;
         let any_responded =
-            responses.iter().any(|(_, response)| !matches!(response, ReplicaResponse::Unreachable));
+            responses.iter().any(|(_, response)| !matches!(response, ReplicaFetchResult::Unreachable));
         merged.ok_or_else(|| {
             if any_responded {
                 return not_found.clone().into();
@@ -208,7 +219,7 @@ fn node_name_and_region(membership: &Membership, replica: ReplicaId) -> (String,
     node.map(|node| (node.name.clone(), node.region.clone())).unwrap_or_default()
 }
 
-fn encode_write(write: &KnownWrite, membership: &Membership) -> pb::KnownWrite {
+fn encode_known_write(write: &KnownWrite, membership: &Membership) -> pb::KnownWrite {
     let (replica_name, region) =
         write.origin.map(|it| node_name_and_region(membership, it.replica)).unwrap_or_default();
     pb::KnownWrite {
@@ -220,7 +231,7 @@ fn encode_write(write: &KnownWrite, membership: &Membership) -> pb::KnownWrite {
         incarnation: write.origin.map_or(0, |origin| origin.incarnation),
         seq: write.seq,
         at_ms: write.at_ms,
-        verdict: encode_verdict(write.verdict).into(),
+        verdict: encode_write_verdict(write.verdict).into(),
         size: write.size,
         amount: write.amount,
     }
@@ -253,7 +264,7 @@ fn encode_write_kind(kind: WriteKind) -> pb::WriteKind {
     }
 }
 
-fn encode_verdict(verdict: Verdict) -> pb::Verdict {
+fn encode_write_verdict(verdict: Verdict) -> pb::Verdict {
     match verdict {
         Verdict::Holds => pb::Verdict::Holds,
         Verdict::HoldsHigherStamp => pb::Verdict::HoldsHigherStamp,
@@ -283,8 +294,8 @@ impl ExplainService for ExplainServiceImpl {
         let timeout = timeout::request_timeout(&metadata)?;
         let explained = self
             .handler
-            .service
-            .execute(&permit, timeout, |_| Self::explain(self, &permit, &message.session_id))
+            .request_service
+            .execute_request(&permit, timeout, |_| Self::explain_session(self, &permit, &message.session_id))
             .await;
         explained.map(Response::new).map_err(Failure::into_status)
     }

@@ -8,14 +8,14 @@ use sojourn_replication::ForwardHandler;
 use sojourn_service::service::RequestSource;
 use tonic::Status;
 
-use super::handler::Handler;
-use super::pipeline::{PipelineResponses, ProtoBatch};
+use super::handler::RequestHandler;
+use super::pipeline::{PipelineResponseStream, ProtobufResponseBatch};
 use super::stream_shutdown::StreamShutdown;
 
 /// Serves the requests that other nodes have forwarded to this node. A request is never forwarded a second
 /// time.
 pub(super) struct ForwardedRequestHandler {
-    pub(super) handler: Arc<Handler>,
+    pub(super) handler: Arc<RequestHandler>,
     pub(super) stream_shutdown: StreamShutdown,
 }
 
@@ -26,14 +26,14 @@ impl ForwardHandler for ForwardedRequestHandler {
         opens_sealed_ids: bool,
     ) -> BoxStream<'static, Result<PipelineResponse, Status>> {
         // The forwarding node has already authorized the client, so the caller is unrestricted here.
-        let caller = self.handler.access.caller(None);
+        let caller = self.handler.access_control.caller(None);
         let handler = self.handler.clone();
         let calls = calls.map_ok(move |mut message| {
             let calls = message.calls.iter_mut().filter_map(|call| call.call.as_mut());
-            calls.for_each(|call| handler.service.id_cipher().decrypt_request(call));
+            calls.for_each(|call| handler.request_service.id_cipher().decrypt_request(call));
             message
         });
-        let responses = PipelineResponses::<_, ProtoBatch>::new(
+        let responses = PipelineResponseStream::<_, ProtobufResponseBatch>::new(
             self.handler.clone(),
             RequestSource::Peer,
             caller,
@@ -47,7 +47,7 @@ impl ForwardHandler for ForwardedRequestHandler {
         let handler = self.handler.clone();
         let encrypted = responses.map_ok(move |mut message| {
             let replies = message.replies.iter_mut().filter_map(|reply| reply.reply.as_mut());
-            replies.for_each(|reply| handler.service.id_cipher().encrypt_reply(reply));
+            replies.for_each(|reply| handler.request_service.id_cipher().encrypt_reply(reply));
             message
         });
         encrypted.boxed()

@@ -5,54 +5,56 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::security::PeerIdentity;
-use sojourn_base::telemetry::{Method, Traces};
+use sojourn_base::telemetry::{Method, TraceSampler};
 use sojourn_model::session::{DecodeError, Key};
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_replication::Replication;
-use sojourn_service::access::{Access, Caller};
-use sojourn_service::coordinator::{AttemptError, Coordinator, LiveRecord};
-use sojourn_service::service::{BatchRead, Permit, Request, RequestSource, Service, Wait};
+use sojourn_service::access::{AccessControl, Caller};
+use sojourn_service::coordinator::{AttemptError, Coordinator, LiveSessionRecord};
+use sojourn_service::service::{
+    BatchRead, Permit, RequestSource, RequestWaitReason, Service, SessionRequest,
+};
 use tonic::Extensions;
 use tracing::Span;
 
 use super::convert::{self, DecodedRequest};
 
 /// Handles requests on behalf of all gRPC services, using the node components that they share.
-pub(super) struct Handler {
-    pub(super) service: Arc<Service>,
+pub(super) struct RequestHandler {
+    pub(super) request_service: Arc<Service>,
     /// Runs operations on this node's replicas. It bypasses access control, so it is used directly only for
     /// status, metrics, and requests that `request_service` has already admitted.
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) replication: Arc<Replication>,
     pub(super) message_bytes_max: usize,
-    pub(super) traces: Traces,
+    pub(super) trace_sampler: TraceSampler,
     /// The number of CPU cores available to the process, or 0 if unknown.
-    pub(super) cores: u32,
-    pub(super) key_secret: [u8; 32],
-    pub(super) access: Arc<Access>,
+    pub(super) cpu_cores: u32,
+    pub(super) cluster_secret: [u8; 32],
+    pub(super) access_control: Arc<AccessControl>,
 }
 
 /// The result of a request's first, synchronous attempt.
 #[allow(clippy::large_enum_variant, reason = "it is matched at once, and a box would cost an allocation")]
-pub(super) enum FirstAttempt<R> {
+pub(super) enum FirstAttemptOutcome<R> {
     /// A read that completed from memory, as encoded by the caller's `encode_read` function.
-    Read(R),
+    CompletedRead(R),
     Completed(Reply),
-    Waiting(PendingRequest),
+    MustWait(PendingRequest),
 }
 
 /// A request that could not complete synchronously.
 #[allow(clippy::large_enum_variant, reason = "it moves into a boxed future")]
 pub(super) enum PendingRequest {
-    Session(Request, Wait),
-    Batch(BatchRead),
+    SingleSession(SessionRequest, RequestWaitReason),
+    BatchRead(BatchRead),
 }
 
-impl Handler {
+impl RequestHandler {
     /// Returns the sender of a request, as identified by its TLS certificate.
     pub(super) fn caller(&self, extensions: &Extensions) -> Caller {
-        self.access.caller(extensions.get::<PeerIdentity>())
+        self.access_control.caller(extensions.get::<PeerIdentity>())
     }
 
     /// Returns the limits for a `Pipeline` stream: the target size of a response message in bytes, and the
@@ -64,13 +66,13 @@ impl Handler {
 
     /// Returns this node's replica ID, for use in responses.
     pub(super) fn replica_id(&self) -> u32 {
-        self.service.replica_id()
+        self.request_service.replica_id()
     }
 
     /// Creates the tracing span for a request. The span joins the client's trace if `traceparent` identifies
     /// one.
     pub(super) fn request_span(&self, method: Method, traceparent: &str) -> Span {
-        self.traces.request_span(method.name(), traceparent, &self.coordinator.env.rng)
+        self.trace_sampler.request_span(method.name(), traceparent, &self.coordinator.env.rng)
     }
 
     /// Decodes a request and attempts it synchronously. `encode_read` encodes the result of a read that
@@ -80,16 +82,26 @@ impl Handler {
         permit: &Permit<'_>,
         call: Call,
         origin: RequestSource,
-        encode_read: impl FnOnce(LiveRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
-    ) -> FirstAttempt<R> {
+        encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
+    ) -> FirstAttemptOutcome<R> {
         let request = match convert::decode_request(call, origin) {
-            DecodedRequest::Session(request) => request,
-            DecodedRequest::Batch(batch) => return FirstAttempt::Waiting(PendingRequest::Batch(batch)),
+            DecodedRequest::SingleSession(request) => request,
+            DecodedRequest::BatchRead(batch) => {
+                return FirstAttemptOutcome::MustWait(PendingRequest::BatchRead(batch));
+            }
         };
-        match self.service.attempt(permit, &request, encode_read) {
-            Ok(response) => convert::encode_reply_with(response, FirstAttempt::Read, FirstAttempt::Completed),
-            Err(AttemptError::Failed(failure)) => FirstAttempt::Completed(convert::error_reply(failure)),
-            Err(AttemptError::Wait(wait)) => FirstAttempt::Waiting(PendingRequest::Session(request, wait)),
+        match self.request_service.attempt_request(permit, &request, encode_read) {
+            Ok(response) => convert::encode_reply_unless_read(
+                response,
+                FirstAttemptOutcome::CompletedRead,
+                FirstAttemptOutcome::Completed,
+            ),
+            Err(AttemptError::Failed(failure)) => {
+                FirstAttemptOutcome::Completed(convert::error_reply(failure))
+            }
+            Err(AttemptError::MustWait(wait)) => {
+                FirstAttemptOutcome::MustWait(PendingRequest::SingleSession(request, wait))
+            }
         }
     }
 
@@ -101,11 +113,13 @@ impl Handler {
         timeout: Option<Duration>,
     ) -> Reply {
         let reply = match pending {
-            PendingRequest::Session(request, wait) => {
-                self.service.resume(permit, request, wait, timeout).await.map(convert::encode_reply)
-            }
-            PendingRequest::Batch(batch) => {
-                let results = Box::pin(self.service.read_batch(permit, batch, timeout)).await;
+            PendingRequest::SingleSession(request, wait) => self
+                .request_service
+                .resume_request(permit, request, wait, timeout)
+                .await
+                .map(convert::encode_reply),
+            PendingRequest::BatchRead(batch) => {
+                let results = Box::pin(self.request_service.read_batch(permit, batch, timeout)).await;
                 results.map(|results| convert::encode_batch_reply(results, self.message_bytes_max))
             }
         };

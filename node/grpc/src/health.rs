@@ -11,10 +11,10 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::server::health_reporter;
 
-use super::handler::Handler;
+use super::handler::RequestHandler;
 
 /// The interval between checks of the disk's health.
-const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const DISK_HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Creates the gRPC health service, and spawns a task that keeps the reported status and the `serving` flag
 /// up to date.
@@ -22,7 +22,7 @@ const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The node as a whole (the empty service name) and the session service are healthy only if the node is
 /// ready, can write to its disk, and has caught up with its peers.
 pub(super) fn start_health_service(
-    handler: &Handler,
+    handler: &RequestHandler,
     serving: &Arc<Readiness>,
 ) -> HealthServer<impl Health + use<>> {
     let (reporter, service) = health_reporter();
@@ -31,16 +31,16 @@ pub(super) fn start_health_service(
     let serving = serving.clone();
     let task = async move {
         loop {
-            let is_current = engine.is_current();
-            let ready = *changes.borrow_and_update() && engine.health().is_ok() && is_current;
+            let is_current = engine.is_caught_up();
+            let ready = *changes.borrow_and_update() && engine.check_writable().is_ok() && is_current;
             serving.set(ready);
             let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
             reporter.set_service_status("", status).await;
             reporter.set_service_status(SERVICE_NAME, status).await;
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
-                () = engine.wait_current(!is_current) => {}
-                () = tokio::time::sleep(DISK_CHECK_INTERVAL) => {}
+                () = engine.wait_for_caught_up_state(!is_current) => {}
+                () = tokio::time::sleep(DISK_HEALTH_CHECK_INTERVAL) => {}
             }
         }
     };

@@ -10,7 +10,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Passes `messages` through, and inserts the result of `make_keepalive` whenever the stream has been idle
 /// for `KEEPALIVE_INTERVAL`.
-pub(super) fn keep_alive<T>(
+pub(super) fn with_keepalive_messages<T>(
     messages: impl Stream<Item = T> + Send + 'static,
     make_keepalive: impl Fn() -> T + Send + 'static,
 ) -> impl Stream<Item = T> + Send + 'static {
@@ -33,7 +33,7 @@ mod tests {
             tokio::time::sleep(KEEPALIVE_INTERVAL * 5 / 2).await;
             "told"
         });
-        let received: Vec<&str> = keep_alive(delayed, || "nothing new").collect().await;
+        let received: Vec<&str> = with_keepalive_messages(delayed, || "nothing new").collect().await;
         assert_eq!(received, ["nothing new", "nothing new", "told"]);
     }
 }

@@ -23,7 +23,7 @@ mod pipeline;
 mod record_counts;
 mod services;
 mod session_service;
-mod stalled;
+mod stall_timeout;
 mod stats;
 mod stream_shutdown;
 mod timeout;
@@ -34,7 +34,7 @@ pub use metrics::Metrics;
 pub use services::{Api, ApiParts};
 pub use sojourn_replication::Broadcast;
 pub use stream_shutdown::StreamShutdown;
-pub use token_endpoints::Credentials;
+pub use token_endpoints::ClientCredentials;
 pub use token_endpoints::{TokenEndpointError, TokenEndpoints};
 
 pub use sojourn_base::status;

@@ -12,21 +12,24 @@ use super::status::{Failure, Reason};
 
 /// The time that is reserved at the end of a request's timeout, so that the client receives an error before
 /// it times out. The same duration limits the wait for this node to apply a committed membership change.
-const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
+const RESPONSE_TIME_MARGIN: Duration = Duration::from_millis(500);
 
 impl ClusterServiceImpl {
     /// Returns the effects of draining, returning, removing or reweighting nodes, such as partition moves,
     /// without applying the change.
-    pub(super) fn plan_change(&self, request: &pb::NodeChange) -> Result<pb::NodeChangePlan, Failure> {
+    pub(super) fn preview_node_change(
+        &self,
+        request: &pb::NodeChange,
+    ) -> Result<pb::NodeChangePlan, Failure> {
         let membership = self.handler.coordinator.router.membership();
-        let nodes = target_nodes(&membership, request)?;
+        let nodes = resolve_target_nodes(&membership, request)?;
         let changes = to_membership_changes(&nodes, request)?;
-        let plan = self.compute_plan(&membership, &changes)?;
+        let plan = self.compute_change_plan(&membership, &changes)?;
         let ids = |ids: &BTreeSet<ReplicaId>| ids.iter().map(|replica| replica.0.into()).collect();
-        let encode_move = |encode_move: &sojourn_model::placement::Move| pb::PartitionMove {
-            partition: encode_move.partition.0.into(),
-            gaining_replica_ids: ids(&encode_move.gaining),
-            leaving_replica_ids: ids(&encode_move.leaving),
+        let partition_move = |partition_move: &sojourn_model::placement::Move| pb::PartitionMove {
+            partition: partition_move.partition.0.into(),
+            gaining_replica_ids: ids(&partition_move.gaining),
+            leaving_replica_ids: ids(&partition_move.leaving),
         };
         let encode_region =
             |(encode_region, (replicas_before, after)): (String, (usize, usize))| pb::RegionReplicas {
@@ -35,9 +38,9 @@ impl ClusterServiceImpl {
                 replicas_after: u32::try_from(after).unwrap_or(u32::MAX),
             };
         Ok(pb::NodeChangePlan {
-            moves: plan.moves.iter().map(encode_move).collect(),
+            moves: plan.moves.iter().map(partition_move).collect(),
             lost_partitions: plan.lost.iter().map(|partition| partition.0.into()).collect(),
-            missing_entries: self.count_missing_entries(&nodes),
+            missing_entries: self.count_missing_writes(&nodes),
             voter_replica_ids: ids(&plan.voters),
             regions: plan.replicas.into_iter().map(encode_region).collect(),
             nodes: nodes.iter().map(|node| encode_member(node, &membership)).collect(),
@@ -52,9 +55,9 @@ impl ClusterServiceImpl {
         timeout: Option<Duration>,
     ) -> Result<pb::ChangeNodesResponse, Failure> {
         let membership = self.handler.coordinator.router.membership();
-        let nodes = target_nodes(&membership, request)?;
+        let nodes = resolve_target_nodes(&membership, request)?;
         let changes = to_membership_changes(&nodes, request)?;
-        let plan = self.compute_plan(&membership, &changes)?;
+        let plan = self.compute_change_plan(&membership, &changes)?;
         if !plan.lost.is_empty() && !request.accept_loss {
             let count = plan.lost.len();
             let message = format!(
@@ -63,24 +66,25 @@ impl ClusterServiceImpl {
             );
             return Err(Failure::new(Reason::LastReplica, message).with("partitions", count));
         }
-        let timeout = timeout.unwrap_or(self.members.propose_timeout());
-        let timeout =
-            timeout.saturating_sub(RESPONSE_MARGIN.min(timeout / 4)).min(self.members.propose_timeout());
+        let timeout = timeout.unwrap_or(self.membership_handle.propose_timeout());
+        let timeout = timeout
+            .saturating_sub(RESPONSE_TIME_MARGIN.min(timeout / 4))
+            .min(self.membership_handle.propose_timeout());
         let started_at = self.handler.coordinator.env.clock.monotonic();
         for change in &changes {
             let elapsed = self.handler.coordinator.env.clock.monotonic().saturating_sub(started_at);
-            let result = self.members.propose_within(timeout.saturating_sub(elapsed), change).await;
-            result.map_err(|error| self.proposal_failure(&membership, error))?;
+            let result = self.membership_handle.propose_within(timeout.saturating_sub(elapsed), change).await;
+            result.map_err(|error| self.proposal_error_to_failure(&membership, error))?;
         }
         // The change is committed, but this node may apply it slightly later. Wait briefly, so that the
         // response reflects it.
-        let mut watch = self.members.watch();
+        let mut watch = self.membership_handle.watch();
         let is_applied_locally =
             |current: &Membership| nodes.iter().all(|node| is_change_applied(current, node, request));
         let applied = watch.wait_for(|current| is_applied_locally(current));
-        let current = match tokio::time::timeout(RESPONSE_MARGIN, applied).await {
+        let current = match tokio::time::timeout(RESPONSE_TIME_MARGIN, applied).await {
             Ok(Ok(current)) => current.clone(),
-            Ok(Err(_)) | Err(_) => self.members.current(),
+            Ok(Err(_)) | Err(_) => self.membership_handle.current(),
         };
         let nodes = nodes.iter().filter_map(|node| current.nodes.get(&node.replica));
         Ok(pb::ChangeNodesResponse {
@@ -89,15 +93,21 @@ impl ClusterServiceImpl {
         })
     }
 
-    fn compute_plan(&self, membership: &Membership, changes: &[Change]) -> Result<ChangePlan, Failure> {
+    fn compute_change_plan(
+        &self,
+        membership: &Membership,
+        changes: &[Change],
+    ) -> Result<ChangePlan, Failure> {
         let reachable = self.reachable_nodes();
-        let plan = membership.plan(changes, self.members.voters_max(), |id| reachable.contains(&id));
+        let plan =
+            membership.plan(changes, self.membership_handle.voters_max(), |id| reachable.contains(&id));
         plan.map_err(Failure::from)
     }
 
     /// Returns this node and the peers to which it has a replication link.
     fn reachable_nodes(&self) -> BTreeSet<ReplicaId> {
-        let connected_peers = self.handler.replication.peers().into_iter().filter(|peer| peer.connected);
+        let connected_peers =
+            self.handler.replication.peer_states().into_iter().filter(|peer| peer.connected);
         connected_peers
             .map(|peer| peer.replica)
             .chain([self.handler.coordinator.router.local_replica()])
@@ -106,7 +116,7 @@ impl ClusterServiceImpl {
 
     /// Counts the writes that `nodes` accepted and that this node has not received, based on the gaps in
     /// their sequence numbers.
-    fn count_missing_entries(&self, nodes: &[Node]) -> u64 {
+    fn count_missing_writes(&self, nodes: &[Node]) -> u64 {
         let gaps = self.handler.coordinator.engine.gaps().into_iter();
         let matching_gaps = gaps.filter(|gap| nodes.iter().any(|node| node.replica == gap.origin.replica));
         matching_gaps.map(|gap| gap.last - gap.first + 1).sum()
@@ -114,7 +124,7 @@ impl ClusterServiceImpl {
 
     /// Converts a failed membership proposal to a client error. If Raft has no reachable leader, the error
     /// lists the unreachable voters and explains how to recover.
-    fn proposal_failure(&self, membership: &Membership, error: MembershipError) -> Failure {
+    fn proposal_error_to_failure(&self, membership: &Membership, error: MembershipError) -> Failure {
         let detail = match error {
             MembershipError::NoLeader { detail } => detail,
             // This node may still consider a voter that has just failed to be the leader, so treat this like
@@ -146,7 +156,7 @@ impl ClusterServiceImpl {
 }
 
 /// Returns the nodes that a request selects, either by name or by region.
-fn target_nodes(membership: &Membership, request: &pb::NodeChange) -> Result<Vec<Node>, Failure> {
+fn resolve_target_nodes(membership: &Membership, request: &pb::NodeChange) -> Result<Vec<Node>, Failure> {
     let current_members = || membership.nodes.values().filter(|node| node.state != NodeState::Removed);
     let known = |names: BTreeSet<&str>| names.into_iter().collect::<Vec<_>>().join(", ");
     let unknown = |message: String, known: String| {

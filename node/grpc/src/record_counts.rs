@@ -5,36 +5,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_model::session::{Key, Partition, SecretHash, SessionView};
-use sojourn_service::coordinator::Target;
+use sojourn_service::coordinator::SessionTarget;
 use sojourn_storage::store::Store;
 
-use super::handler::Handler;
+use super::handler::RequestHandler;
 use super::status::Failure;
 
 /// The maximum number of records that are scanned for one record count or session estimate.
-const SCANNED_RECORDS_MAX: usize = 4_096;
+const RECORDS_SCANNED_PER_COUNT_MAX: usize = 4_096;
 
 /// The number of records that are read from the engine in one batch.
-const SCAN_BATCH_RECORDS: usize = 256;
+const RECORDS_PER_SCAN_BATCH: usize = 256;
 
 /// The time budget for counting the node's live sessions. It keeps status requests fast even when the node is
 /// busy.
-const COUNT_TIME_BUDGET: Duration = Duration::from_millis(50);
+const SESSION_COUNT_TIME_BUDGET: Duration = Duration::from_millis(50);
 
 /// The record counts from scanning all or part of a partition.
 #[derive(Debug, Default)]
 pub(super) struct RecordCounts {
     /// The number of live records in each namespace. In the global partition, the records are principals and
     /// policies.
-    pub(super) live: BTreeMap<String, u64>,
+    pub(super) live_by_namespace: BTreeMap<String, u64>,
     /// The number of records in each namespace that are not live, such as expired and revoked sessions.
-    pub(super) ended: BTreeMap<String, u64>,
+    pub(super) ended_by_namespace: BTreeMap<String, u64>,
     /// The key after which the next scan continues, or `None` if the scan reached the end of the partition.
-    pub(super) resume_after: Option<Key>,
-    scanned_records: usize,
+    pub(super) resume_after_key: Option<Key>,
+    scanned_record_count: usize,
 }
 
-impl Handler {
+impl RequestHandler {
     /// Returns the node's used and free disk space, in bytes. If unavailable, the used space is 0 and the
     /// free space is `None`. The query runs on a blocking thread, so it does not stall other tasks.
     pub(super) async fn disk_usage(&self, store: &Arc<dyn Store>) -> (u64, Option<u64>) {
@@ -53,7 +53,7 @@ impl Handler {
         partition: Partition,
         after: Option<Key>,
     ) -> Result<RecordCounts, Failure> {
-        self.count_records_up_to(partition, after, SCANNED_RECORDS_MAX).await
+        self.count_records_up_to(partition, after, RECORDS_SCANNED_PER_COUNT_MAX).await
     }
 
     /// Returns the number of live sessions in the partitions that this node serves.
@@ -69,17 +69,20 @@ impl Handler {
         let mut live = 0;
         let mut scanned = 0;
         let mut total_records = 0;
-        let deadline = self.coordinator.env.clock.monotonic() + COUNT_TIME_BUDGET;
+        let deadline = self.coordinator.env.clock.monotonic() + SESSION_COUNT_TIME_BUDGET;
         for partition in partitions.filter(|partition| self.coordinator.router.serves_partition(*partition)) {
             total_records += self.coordinator.engine.record_count(partition);
             // Keep scanning past the deadline while the sample is empty, because there would be nothing to
             // extrapolate from.
             if scanned == 0
-                || scanned < SCANNED_RECORDS_MAX && self.coordinator.env.clock.monotonic() < deadline
+                || scanned < RECORDS_SCANNED_PER_COUNT_MAX
+                    && self.coordinator.env.clock.monotonic() < deadline
             {
-                let counts = self.count_records_up_to(partition, None, SCANNED_RECORDS_MAX - scanned).await?;
-                live += counts.live.values().sum::<u64>();
-                scanned += counts.scanned_records;
+                let counts = self
+                    .count_records_up_to(partition, None, RECORDS_SCANNED_PER_COUNT_MAX - scanned)
+                    .await?;
+                live += counts.live_by_namespace.values().sum::<u64>();
+                scanned += counts.scanned_record_count;
             }
         }
         let scanned = scanned as u64;
@@ -96,21 +99,22 @@ impl Handler {
         after: Option<Key>,
         records_max: usize,
     ) -> Result<RecordCounts, Failure> {
-        let mut totals = RecordCounts { resume_after: after, ..RecordCounts::default() };
-        while totals.scanned_records < records_max {
-            let items_max = SCAN_BATCH_RECORDS.min(records_max - totals.scanned_records);
-            let page = self.coordinator.engine.scan(partition, totals.resume_after, items_max).await?;
+        let mut totals = RecordCounts { resume_after_key: after, ..RecordCounts::default() };
+        while totals.scanned_record_count < records_max {
+            let items_max = RECORDS_PER_SCAN_BATCH.min(records_max - totals.scanned_record_count);
+            let page = self.coordinator.engine.scan(partition, totals.resume_after_key, items_max).await?;
             let now_ms = self.coordinator.engine.trusted_wall_ms()?;
             for (key, state) in &page {
-                let target = Target { key: *key, partition, shown: SecretHash::FIRST };
+                let target = SessionTarget { key: *key, partition, shown: SecretHash::ORIGINAL_ID };
                 let is_live = self.coordinator.is_live(target, state, now_ms).await?;
-                let counts = if is_live { &mut totals.live } else { &mut totals.ended };
+                let counts =
+                    if is_live { &mut totals.live_by_namespace } else { &mut totals.ended_by_namespace };
                 let view = SessionView::open(state, &self.coordinator.decode_limits)?;
                 *counts.entry(view.namespace().to_owned()).or_default() += 1;
             }
-            totals.scanned_records += page.len();
-            totals.resume_after = page.last().filter(|_| page.len() == items_max).map(|(key, _)| *key);
-            if totals.resume_after.is_none() {
+            totals.scanned_record_count += page.len();
+            totals.resume_after_key = page.last().filter(|_| page.len() == items_max).map(|(key, _)| *key);
+            if totals.resume_after_key.is_none() {
                 break;
             }
         }

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use sojourn_base::env::Environment;
-use sojourn_base::security::{IdKeys, NodeTls, Passwords};
-use sojourn_base::telemetry::{Counters, Logs, Readiness, Traces};
+use sojourn_base::security::{IdKeys, NodeTls, PasswordStore};
+use sojourn_base::telemetry::{Counters, Logs, Readiness, TraceSampler};
 use sojourn_config::{Config, KeyFiles};
 use sojourn_membership::{MembershipHandle, MembershipWatch};
 use sojourn_model::session::ReplicaId;
@@ -17,24 +17,24 @@ use sojourn_proto::export::v1::export_service_server::ExportServiceServer;
 use sojourn_proto::feed::v1::explain_service_server::ExplainServiceServer;
 use sojourn_proto::feed::v1::feed_service_server::FeedServiceServer;
 use sojourn_proto::token::v1::token_service_server::TokenServiceServer;
-use sojourn_replication::{ForwardHandler, Lookups, Replication};
-use sojourn_service::access::Access;
+use sojourn_replication::{ForwardHandler, LookupService, Replication};
+use sojourn_service::access::AccessControl;
 use sojourn_service::coordinator::{Coordinator, CoordinatorParts};
 use sojourn_service::service::Service;
 use sojourn_storage::engine::Engine;
 use sojourn_storage::store::Store;
 use tonic::service::Routes;
 
-use super::cluster_service::{ClusterServiceImpl, KeysInUse};
+use super::cluster_service::{ClusterServiceImpl, CryptoKeySummary};
 use super::directory::DirectoryServiceImpl;
 use super::explain::ExplainServiceImpl;
 use super::export::ExportServiceImpl;
 use super::feed::FeedServiceImpl;
 use super::forwarded::ForwardedRequestHandler;
-use super::handler::Handler;
+use super::handler::RequestHandler;
 use super::health;
 use super::metrics::Metrics;
-use super::pipeline::PipelineService;
+use super::pipeline::PipelinedSessionServer;
 use super::session_service::SessionServiceImpl;
 use super::stream_shutdown::StreamShutdown;
 use super::token_endpoints::TokenEndpoints;
@@ -79,29 +79,29 @@ pub struct ApiParts<'a> {
     /// The number of CPU cores available to the process, or 0 if unknown.
     pub cores: u32,
     /// The access control state, which authorizes clients.
-    pub access: Arc<Access>,
+    pub access: Arc<AccessControl>,
     /// The signer and verifier of access tokens.
     pub tokens: Arc<TokenIssuer>,
 }
 
 /// A node's gRPC API, from which its services, metrics and token endpoints are created.
 pub struct Api {
-    handler: Arc<Handler>,
-    members: MembershipHandle,
+    handler: Arc<RequestHandler>,
+    membership_handle: MembershipHandle,
     store: Arc<dyn Store>,
     stream_shutdown: StreamShutdown,
-    serving: Arc<Readiness>,
+    health_status: Arc<Readiness>,
     tls: NodeTls,
-    logs: Option<Arc<Logs>>,
-    tokens: Arc<TokenIssuer>,
-    keys_in_use: KeysInUse,
+    log_control: Option<Arc<Logs>>,
+    token_issuer: Arc<TokenIssuer>,
+    crypto_key_summary: CryptoKeySummary,
 }
 
 impl Api {
     /// Builds the coordinator and the request service, and the handler that all gRPC services share.
     #[must_use]
     pub fn new(parts: ApiParts<'_>) -> Self {
-        let lookups = Lookups::new(
+        let lookups = LookupService::new(
             parts.engine.clone(),
             parts.replication.clone(),
             parts.membership.clone(),
@@ -131,27 +131,27 @@ impl Api {
             &parts.key_secret,
             &parts.id_keys,
         );
-        let handler = Arc::new(Handler {
-            service: Arc::new(service),
+        let handler = Arc::new(RequestHandler {
+            request_service: Arc::new(service),
             coordinator,
             replication: parts.replication,
             message_bytes_max: parts.config.transport.message_bytes_max,
-            traces: Traces::new(&parts.config.telemetry),
-            cores: parts.cores,
-            key_secret: parts.key_secret,
-            access: parts.access,
+            trace_sampler: TraceSampler::new(&parts.config.telemetry),
+            cpu_cores: parts.cores,
+            cluster_secret: parts.key_secret,
+            access_control: parts.access,
         });
         Self {
             handler,
-            members: parts.members,
+            membership_handle: parts.members,
             store: parts.store,
             stream_shutdown: parts.endings,
-            serving: parts.serving,
+            health_status: parts.serving,
             tls: parts.tls,
-            logs: parts.logs,
-            tokens: parts.tokens,
-            keys_in_use: KeysInUse {
-                disk_key: disk_key_kind(&parts.config.keys),
+            log_control: parts.logs,
+            token_issuer: parts.tokens,
+            crypto_key_summary: CryptoKeySummary {
+                disk_key_kind: disk_key_kind(&parts.config.keys),
                 id_key_fingerprints: parts.id_keys.fingerprints(),
             },
         }
@@ -180,13 +180,13 @@ impl Api {
 
     /// Returns the request service, which the gRPC and Redis front ends share.
     #[must_use]
-    pub fn service(&self) -> &Arc<Service> {
-        &self.handler.service
+    pub fn request_service(&self) -> &Arc<Service> {
+        &self.handler.request_service
     }
 
     /// Returns the handler for requests that other nodes forward to this node.
     #[must_use]
-    pub fn forward_handler(&self) -> Arc<dyn ForwardHandler> {
+    pub fn forwarded_request_handler(&self) -> Arc<dyn ForwardHandler> {
         Arc::new(ForwardedRequestHandler {
             handler: self.handler.clone(),
             stream_shutdown: self.stream_shutdown.clone(),
@@ -201,12 +201,12 @@ impl Api {
     }
 
     fn cluster_service(&self) -> ClusterServiceServer<ClusterServiceImpl> {
-        let members = self.members.clone();
+        let members = self.membership_handle.clone();
         let store = self.store.clone();
         let tls = self.tls.clone();
-        let logs = self.logs.clone();
+        let logs = self.log_control.clone();
         let stopping = self.stream_shutdown.stopping.clone();
-        let keys = self.keys_in_use.clone();
+        let keys = self.crypto_key_summary.clone();
         let handler = self.handler.clone();
         ClusterServiceServer::new(ClusterServiceImpl::new(handler, members, store, tls, logs, stopping, keys))
     }
@@ -214,8 +214,8 @@ impl Api {
     /// Creates the HTTP endpoints for token introspection and revocation. `passwords` authenticates their
     /// clients.
     #[must_use]
-    pub fn token_endpoints(&self, passwords: Arc<Passwords>) -> TokenEndpoints {
-        TokenEndpoints::new(self.handler.clone(), self.tokens.clone(), passwords)
+    pub fn token_endpoints(&self, passwords: Arc<PasswordStore>) -> TokenEndpoints {
+        TokenEndpoints::new(self.handler.clone(), self.token_issuer.clone(), passwords)
     }
 
     /// Returns all client-facing services for the node's gRPC port, and starts the health reporting task.
@@ -224,7 +224,7 @@ impl Api {
         let bytes_max = self.handler.message_bytes_max;
         let stopping = &self.stream_shutdown.stopping;
         let sessions = SessionServiceImpl::new(self.handler.clone(), self.stream_shutdown.clone());
-        let sessions = PipelineService::new(sessions, bytes_max);
+        let sessions = PipelinedSessionServer::new(sessions, bytes_max);
         let cluster =
             self.cluster_service().max_decoding_message_size(bytes_max).max_encoding_message_size(bytes_max);
         let directory = DirectoryServiceServer::new(DirectoryServiceImpl::new(self.handler.clone()))
@@ -241,10 +241,10 @@ impl Api {
                 .max_decoding_message_size(bytes_max)
                 .max_encoding_message_size(bytes_max);
         let tokens =
-            TokenServiceServer::new(TokenServiceImpl::new(self.handler.clone(), self.tokens.clone()))
+            TokenServiceServer::new(TokenServiceImpl::new(self.handler.clone(), self.token_issuer.clone()))
                 .max_decoding_message_size(bytes_max)
                 .max_encoding_message_size(bytes_max);
-        let health = health::start_health_service(&self.handler, &self.serving);
+        let health = health::start_health_service(&self.handler, &self.health_status);
         let routes = Routes::new(sessions)
             .add_service(cluster)
             .add_service(directory)
@@ -281,10 +281,10 @@ impl Api {
         self.wait_for_streams_to_close().await
     }
 
-    #[deprecated(note = "renamed to `forward_handler`")]
+    #[deprecated(note = "renamed to `forwarded_request_handler`")]
     #[doc(hidden)]
     pub fn forwarded(&self) -> Arc<dyn ForwardHandler> {
-        self.forward_handler()
+        self.forwarded_request_handler()
     }
 
     #[deprecated(note = "renamed to `console_routes`")]

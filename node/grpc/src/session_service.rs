@@ -9,15 +9,15 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::session_service_server::SessionService;
 use sojourn_service::access::Caller;
-use sojourn_service::coordinator::{LiveRecord, ReadResult};
+use sojourn_service::coordinator::{LiveSessionRecord, ReadResult};
 use sojourn_service::service::RequestSource;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 
 use super::convert;
-use super::handler::{FirstAttempt, Handler};
-use super::pipeline::{PipelineResponses, ProtoBatch, ResponseBatch};
+use super::handler::{FirstAttemptOutcome, RequestHandler};
+use super::pipeline::{PipelineResponseStream, ProtobufResponseBatch, ResponseBatch};
 use super::status::{self, Failure, Reason};
 use super::stream_shutdown::StreamShutdown;
 use super::timeout::request_timeout;
@@ -25,13 +25,13 @@ use super::timeout::request_timeout;
 /// The implementation of the gRPC `SessionService`.
 #[derive(Clone)]
 pub(super) struct SessionServiceImpl {
-    handler: Arc<Handler>,
+    handler: Arc<RequestHandler>,
     stream_shutdown: StreamShutdown,
 }
 
 impl SessionServiceImpl {
     #[must_use]
-    pub(super) fn new(handler: Arc<Handler>, stream_shutdown: StreamShutdown) -> Self {
+    pub(super) fn new(handler: Arc<RequestHandler>, stream_shutdown: StreamShutdown) -> Self {
         Self { handler, stream_shutdown }
     }
 
@@ -39,21 +39,26 @@ impl SessionServiceImpl {
     pub(super) fn serve_pipeline<R: ResponseBatch>(
         &self,
         request: Request<Streaming<pb::PipelineRequest>>,
-    ) -> Response<PipelineResponses<Streaming<pb::PipelineRequest>, R>> {
+    ) -> Response<PipelineResponseStream<Streaming<pb::PipelineRequest>, R>> {
         let caller = self.handler.caller(request.extensions());
         let meter = request.extensions().get().cloned();
         let handler = self.handler.clone();
         let requests = request.into_inner();
-        let mut responses =
-            PipelineResponses::new(handler, RequestSource::Client, caller, requests, &self.stream_shutdown);
-        responses.meter = meter;
+        let mut responses = PipelineResponseStream::new(
+            handler,
+            RequestSource::Client,
+            caller,
+            requests,
+            &self.stream_shutdown,
+        );
+        responses.memory_meter = meter;
         let mut response = Response::new(responses);
         let incarnation = self.handler.coordinator.engine.origin().incarnation;
         response.metadata_mut().insert(metadata::INCARNATION, incarnation.into());
         response
     }
 
-    async fn serve_unary(
+    async fn serve_unary_request(
         &self,
         metadata: &MetadataMap,
         caller: &Caller,
@@ -64,9 +69,9 @@ impl SessionServiceImpl {
         let handler = &self.handler;
         let (method, namespace) = convert::take_method_and_namespace(&mut call);
         let span = handler.request_span(method, traceparent.unwrap_or_default());
-        let permit = span.in_scope(|| handler.service.acquire_permit(caller, method, &namespace));
+        let permit = span.in_scope(|| handler.request_service.acquire_permit(caller, method, &namespace));
         let permit = permit.map_err(Failure::into_status)?;
-        let encode_read = |record: LiveRecord<'_>, token: &[u8], key: &Key| {
+        let encode_read = |record: LiveSessionRecord<'_>, token: &[u8], key: &Key| {
             Ok(convert::encode_get_response(
                 ReadResult::from_record(record, token)?,
                 key,
@@ -76,9 +81,9 @@ impl SessionServiceImpl {
         let reply = match span
             .in_scope(|| handler.start_request(&permit, call, RequestSource::Client, encode_read))
         {
-            FirstAttempt::Read(response) => Reply::Get(response),
-            FirstAttempt::Completed(reply) => reply,
-            FirstAttempt::Waiting(pending) => {
+            FirstAttemptOutcome::CompletedRead(response) => Reply::Get(response),
+            FirstAttemptOutcome::Completed(reply) => reply,
+            FirstAttemptOutcome::MustWait(pending) => {
                 Box::pin(handler.finish_request(&permit, pending, timeout).instrument(span)).await
             }
         };
@@ -94,7 +99,7 @@ macro_rules! unary {
     ($($method:ident: $request:ident -> $response:ident as $variant:ident;)*) => {
         #[tonic::async_trait]
         impl SessionService for SessionServiceImpl {
-            type PipelineStream = PipelineResponses<Streaming<pb::PipelineRequest>, ProtoBatch>;
+            type PipelineStream = PipelineResponseStream<Streaming<pb::PipelineRequest>, ProtobufResponseBatch>;
 
             $(async fn $method(
                 &self,
@@ -102,7 +107,7 @@ macro_rules! unary {
             ) -> Result<Response<pb::$response>, Status> {
                 let (metadata, extensions, message) = request.into_parts();
                 let caller = self.handler.caller(&extensions);
-                match self.serve_unary(&metadata, &caller, Call::$variant(message)).await? {
+                match self.serve_unary_request(&metadata, &caller, Call::$variant(message)).await? {
                     Reply::$variant(response) => Ok(Response::new(response)),
                     _ => Err(Failure::new(Reason::Internal, "unexpected response type").into_status()),
                 }

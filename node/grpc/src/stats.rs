@@ -8,9 +8,9 @@ use sojourn_model::session::Partition;
 use sojourn_proto::cluster::v1 as pb;
 use sojourn_storage::engine::EngineStats;
 
-use super::handler::Handler;
+use super::handler::RequestHandler;
 
-impl Handler {
+impl RequestHandler {
     /// Returns how far this node may be behind on each region's revocations, as the maximum over its
     /// partitions. A region's lag is `None` if it is unknown for any partition.
     pub(super) fn revocation_lag_by_region(&self) -> BTreeMap<String, Option<Duration>> {
@@ -47,14 +47,14 @@ impl Handler {
             counts: counts.to_vec(),
             sum_us,
         };
-        self.coordinator.counters.durations().snapshots().into_iter().map(encode).collect()
+        self.coordinator.counters.latencies().snapshots().into_iter().map(encode).collect()
     }
 
     pub(super) fn encode_ended_session_counts(&self, stats: &EngineStats) -> pb::SessionEnds {
         pb::SessionEnds {
             idle: stats.lapsed_sessions,
             absolute: stats.expired_sessions,
-            revoked: self.coordinator.counters.durations().successes(Method::Revoke),
+            revoked: self.coordinator.counters.latencies().successes(Method::Revoke),
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 /// A client that receives `NOT_READY` backs off for longer than this (`retry_after_ms`), and the requests
 /// that it sent earlier arrive within this time. Closing the stream therefore does not race with a request in
 /// transit.
-const QUIET_PERIOD: Duration = Duration::from_millis(250);
+const SHUTDOWN_IDLE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The shutdown signals that all request streams of a node share.
 #[derive(Clone, Debug, Default)]
@@ -26,50 +26,53 @@ pub struct StreamShutdown {
     /// Canceled in the second phase of shutdown. Each stream closes as soon as it has responded to all
     /// accepted requests.
     pub closing: CancellationToken,
-    open_streams: TaskTracker,
+    open_stream_tracker: TaskTracker,
 }
 
 impl StreamShutdown {
     /// Registers a new stream, and returns the listener that tells it when to close.
     pub(super) fn register_stream(&self) -> ShutdownListener {
         ShutdownListener {
-            stopping: Box::pin(self.stopping.clone().cancelled_owned()),
-            closing: Box::pin(self.closing.clone().cancelled_owned()),
-            quiet_timer: None,
-            _tracker_token: self.open_streams.token(),
+            shutdown_started_signal: Box::pin(self.stopping.clone().cancelled_owned()),
+            close_now_signal: Box::pin(self.closing.clone().cancelled_owned()),
+            idle_timer: None,
+            _open_stream_token: self.open_stream_tracker.token(),
         }
     }
 
     /// Waits until all registered streams have closed.
     pub(super) async fn wait_for_streams(&self) {
-        self.open_streams.close();
-        self.open_streams.wait().await;
+        self.open_stream_tracker.close();
+        self.open_stream_tracker.wait().await;
     }
 }
 
 /// Signals to one request stream when it should close during shutdown.
 pub(super) struct ShutdownListener {
-    stopping: Pin<Box<WaitForCancellationFutureOwned>>,
-    closing: Pin<Box<WaitForCancellationFutureOwned>>,
-    quiet_timer: Option<Pin<Box<Sleep>>>,
-    _tracker_token: TaskTrackerToken,
+    shutdown_started_signal: Pin<Box<WaitForCancellationFutureOwned>>,
+    close_now_signal: Pin<Box<WaitForCancellationFutureOwned>>,
+    idle_timer: Option<Pin<Box<Sleep>>>,
+    _open_stream_token: TaskTrackerToken,
 }
 
 impl ShutdownListener {
     /// Restarts the idle time after which the stream closes during shutdown. Call this whenever a request
     /// arrives.
-    pub(super) fn reset_quiet_timer(&mut self) {
-        self.quiet_timer = None;
+    pub(super) fn reset_idle_timer(&mut self) {
+        self.idle_timer = None;
     }
 
     /// Returns `Ready` when the stream should close. Call this only while the stream has no requests in
     /// flight.
     pub(super) fn poll_should_close(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        ready!(self.stopping.as_mut().poll(cx));
-        if self.closing.as_mut().poll(cx).is_ready() {
+        ready!(self.shutdown_started_signal.as_mut().poll(cx));
+        if self.close_now_signal.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
         }
-        self.quiet_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(QUIET_PERIOD))).as_mut().poll(cx)
+        self.idle_timer
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep(SHUTDOWN_IDLE_TIMEOUT)))
+            .as_mut()
+            .poll(cx)
     }
 }
 

@@ -5,30 +5,30 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use sojourn_base::security::{Passwords, PeerIdentity};
+use sojourn_base::security::{PasswordStore, PeerIdentity};
 use sojourn_model::tokens::{Claims, TokenIssuer};
 use sojourn_proto::directory::v1::EndSessionRequest;
 use sojourn_proto::session::v1::RevokeRequest;
 use sojourn_proto::token::v1::IntrospectRequest;
 use sojourn_service::access::{Caller, LoginSource, Role};
-use sojourn_service::coordinator::{Operation, ReadOptions, RevokeSession};
-use sojourn_service::service::{Permit, Request, Wait, is_well_formed_id};
+use sojourn_service::coordinator::{ReadOptions, RevokeSession, SessionOperation};
+use sojourn_service::service::{Permit, RequestWaitReason, SessionRequest, is_well_formed_id};
 
 use super::access::RequiresGrant;
-use super::handler::Handler;
+use super::handler::RequestHandler;
 use super::status::{Failure, Reason};
 use super::token_service::TokenServiceImpl;
 
 /// The reason that is recorded when a session is revoked through `/revoke`.
-const REVOKE_REASON: &str = "token_revoked";
+const TOKEN_REVOCATION_REASON: &str = "token_revoked";
 /// The maximum number of namespaces that are searched for a refresh token's session, if the revocation
 /// request names no namespace.
 const SEARCHED_NAMESPACES_MAX: usize = 64;
 
 /// The name and password with which an HTTP client authenticates.
-pub struct Credentials {
+pub struct ClientCredentials {
     /// The client's name.
-    pub client: String,
+    pub client_name: String,
     /// The password that the client presented.
     pub password: String,
 }
@@ -36,10 +36,10 @@ pub struct Credentials {
 /// Introspects and revokes tokens for HTTP clients, which authenticate with a password.
 #[derive(Clone)]
 pub struct TokenEndpoints {
-    handler: Arc<Handler>,
-    tokens: Arc<TokenIssuer>,
+    handler: Arc<RequestHandler>,
+    token_issuer: Arc<TokenIssuer>,
     /// The clients' passwords, by client name.
-    passwords: Arc<Passwords>,
+    client_passwords: Arc<PasswordStore>,
 }
 
 /// An error from a token introspection or revocation request.
@@ -53,7 +53,7 @@ pub enum TokenEndpointError {
     Invalid,
     /// The request must name a namespace. The refresh token's session was not found, but not every namespace
     /// could be searched.
-    NamespaceNeeded,
+    NamespaceRequired,
     /// The request cannot be completed at the moment, and can be retried.
     Failed(Failure),
 }
@@ -69,8 +69,12 @@ impl From<Failure> for TokenEndpointError {
 }
 
 impl TokenEndpoints {
-    pub(super) fn new(handler: Arc<Handler>, tokens: Arc<TokenIssuer>, passwords: Arc<Passwords>) -> Self {
-        Self { handler, tokens, passwords }
+    pub(super) fn new(
+        handler: Arc<RequestHandler>,
+        token_issuer: Arc<TokenIssuer>,
+        client_passwords: Arc<PasswordStore>,
+    ) -> Self {
+        Self { handler, token_issuer, client_passwords }
     }
 
     /// Returns a token's claims as an RFC 7662 response. If the token is invalid or the client has no grant
@@ -81,8 +85,8 @@ impl TokenEndpoints {
     pub async fn introspect(&self, caller: &Caller, token: &str) -> Result<Value, TokenEndpointError> {
         let inactive = || json!({ "active": false });
         // An invalid token still counts against the client's rate limit.
-        let Some(claims) = self.verified_claims(token) else {
-            return Ok(caller.throttle().map(|()| inactive())?);
+        let Some(claims) = self.verify_access_token(token) else {
+            return Ok(caller.check_rate_limit().map(|()| inactive())?);
         };
         // A token that is bound to a key has the type `DPoP` (RFC 9449, section 6.2). A token that is bound
         // to a certificate remains a bearer token (RFC 8705).
@@ -92,7 +96,7 @@ impl TokenEndpoints {
             Err(TokenEndpointError::NotGranted) => return Ok(inactive()),
             permit => permit?,
         };
-        let token_service = TokenServiceImpl::new(self.handler.clone(), self.tokens.clone());
+        let token_service = TokenServiceImpl::new(self.handler.clone(), self.token_issuer.clone());
         let response = token_service.introspect(&permit, request, None).await?;
         let Ok(Value::Object(mut claims)) = serde_json::from_str(&response.claims) else {
             return Ok(inactive());
@@ -115,15 +119,15 @@ impl TokenEndpoints {
         token: &str,
         namespace: Option<&str>,
     ) -> Result<(), TokenEndpointError> {
-        let result = match (self.verified_claims(token), namespace) {
-            (Some(claims), _) => self.revoke_by_claims(caller, claims).await,
+        let result = match (self.verify_access_token(token), namespace) {
+            (Some(claims), _) => self.revoke_session_by_claims(caller, claims).await,
             (None, Some(namespace)) => {
-                self.revoke_by_session_id(&permit_to_revoke(caller, namespace)?, token).await
+                self.revoke_session_by_id(&acquire_revoke_permit(caller, namespace)?, token).await
             }
             (None, None) if is_well_formed_id(token) => {
                 return self.find_and_revoke_session(caller, token).await;
             }
-            (None, None) => caller.throttle(),
+            (None, None) => caller.check_rate_limit(),
         };
         match result {
             Err(failure) if matches!(failure.reason(), Reason::SessionNotFound | Reason::SessionRotated) => {
@@ -146,13 +150,18 @@ impl TokenEndpoints {
         let mut outcome = match namespaces.len() {
             0 if is_complete => Err(TokenEndpointError::NotGranted),
             ..=SEARCHED_NAMESPACES_MAX if is_complete => Ok(()),
-            _ => Err(TokenEndpointError::NamespaceNeeded),
+            _ => Err(TokenEndpointError::NamespaceRequired),
         };
         for namespace in namespaces.iter().take(SEARCHED_NAMESPACES_MAX) {
-            let permit = permit_to_revoke(caller, namespace)?;
-            let read = Request::new(id.to_owned(), Operation::Read(ReadOptions::default()));
-            let Err(failure) = self.handler.service.resume(&permit, read, Wait::Dispatch, None).await else {
-                return Ok(self.revoke_by_session_id(&permit, id).await?);
+            let permit = acquire_revoke_permit(caller, namespace)?;
+            let read = SessionRequest::new(id.to_owned(), SessionOperation::Read(ReadOptions::default()));
+            let Err(failure) = self
+                .handler
+                .request_service
+                .resume_request(&permit, read, RequestWaitReason::SlowPath, None)
+                .await
+            else {
+                return Ok(self.revoke_session_by_id(&permit, id).await?);
             };
             match failure.reason() {
                 Reason::SessionNotFound => {}
@@ -163,38 +172,45 @@ impl TokenEndpoints {
         outcome
     }
 
-    async fn revoke_by_claims(&self, caller: &Caller, claims: Claims) -> Result<(), Failure> {
+    async fn revoke_session_by_claims(&self, caller: &Caller, claims: Claims) -> Result<(), Failure> {
         let key = u128::from_str_radix(&claims.sid, 16).unwrap_or_default().to_be_bytes();
         let request = EndSessionRequest {
             namespace: claims.namespace,
             principal: claims.sub,
             session_ref: Bytes::copy_from_slice(&key),
-            reason: REVOKE_REASON.to_owned(),
+            reason: TOKEN_REVOCATION_REASON.to_owned(),
             ..Default::default()
         };
         let permit = request.permit(caller)?;
-        let revoke = |deadline| self.handler.end_session(request, deadline);
-        self.handler.service.execute(&permit, None, revoke).await.map(drop)
+        let revoke = |deadline| self.handler.revoke_principal_session(request, deadline);
+        self.handler.request_service.execute_request(&permit, None, revoke).await.map(drop)
     }
 
-    async fn revoke_by_session_id(&self, permit: &Permit<'_>, id: &str) -> Result<(), Failure> {
+    async fn revoke_session_by_id(&self, permit: &Permit<'_>, id: &str) -> Result<(), Failure> {
         if !is_well_formed_id(id) {
             return Ok(());
         }
-        let revoke = RevokeSession { reason: REVOKE_REASON.to_owned(), ..RevokeSession::default() };
-        let request = Request::new(id.to_owned(), Operation::Revoke(revoke));
-        self.handler.service.resume(permit, request, Wait::Dispatch, None).await.map(drop)
+        let revoke = RevokeSession { reason: TOKEN_REVOCATION_REASON.to_owned(), ..RevokeSession::default() };
+        let request = SessionRequest::new(id.to_owned(), SessionOperation::Revoke(revoke));
+        self.handler
+            .request_service
+            .resume_request(permit, request, RequestWaitReason::SlowPath, None)
+            .await
+            .map(drop)
     }
 
     /// Checks that the client may read the node's metrics.
     pub fn authorize_metrics(&self, caller: &Caller) -> Result<(), TokenEndpointError> {
         let client = caller.name().unwrap_or_default();
         // `/metrics` is not a gRPC method, so it requires the `operate` role like any unknown path.
-        Ok(self.handler.access.may_call(&PeerIdentity::Client { name: client.to_owned() }, "/metrics")?)
+        Ok(self
+            .handler
+            .access_control
+            .check_method_access(&PeerIdentity::Client { name: client.to_owned() }, "/metrics")?)
     }
 
-    fn verified_claims(&self, token: &str) -> Option<Claims> {
-        self.tokens.verify(token, self.handler.coordinator.env.clock.wall_ms())
+    fn verify_access_token(&self, token: &str) -> Option<Claims> {
+        self.token_issuer.verify(token, self.handler.coordinator.env.clock.wall_ms())
     }
 
     /// Authenticates an HTTP client at the address `from`. `candidates` are the possible decodings of the
@@ -202,7 +218,7 @@ impl TokenEndpoints {
     pub async fn authenticate(
         &self,
         from: SocketAddr,
-        candidates: &[Credentials],
+        candidates: &[ClientCredentials],
     ) -> Result<Caller, TokenEndpointError> {
         // HTTP clients often send their first request without credentials, so do not count that as a failed
         // login.
@@ -211,19 +227,19 @@ impl TokenEndpoints {
         }
         let known_client = candidates
             .iter()
-            .map(|candidate| candidate.client.as_str())
-            .find(|client| self.passwords.has_user(client));
+            .map(|candidate| candidate.client_name.as_str())
+            .find(|client| self.client_passwords.has_user(client));
         let source = LoginSource::new("HTTP login", &from.to_string(), known_client.unwrap_or_default());
-        let is_correct = |credentials: &&Credentials| {
-            self.passwords.verify(&credentials.client, credentials.password.as_bytes()).is_some()
+        let is_correct = |credentials: &&ClientCredentials| {
+            self.client_passwords.verify(&credentials.client_name, credentials.password.as_bytes()).is_some()
         };
-        let access = &self.handler.access;
-        let login = access.log_in(source, || candidates.iter().find(is_correct)).await;
-        login.map(|login| access.client(&login.client)).ok_or(TokenEndpointError::Stranger)
+        let access = &self.handler.access_control;
+        let login = access.run_password_check(source, || candidates.iter().find(is_correct)).await;
+        login.map(|login| access.caller_for_client(&login.client_name)).ok_or(TokenEndpointError::Stranger)
     }
 }
 
-fn permit_to_revoke(caller: &Caller, namespace: &str) -> Result<Permit<'static>, Failure> {
+fn acquire_revoke_permit(caller: &Caller, namespace: &str) -> Result<Permit<'static>, Failure> {
     RevokeRequest { namespace: namespace.to_owned(), ..Default::default() }.permit(caller)
 }
 

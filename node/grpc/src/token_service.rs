@@ -9,33 +9,34 @@ use sojourn_model::tokens::{Claims, TokenIssuer};
 use sojourn_proto::token::v1 as pb;
 use sojourn_proto::token::v1::token_service_server::TokenService;
 use sojourn_service::coordinator::{
-    Operation, Outcome, ReadOptions, ReadResult, RotateSession, SessionChanges, WriteOptions, WriteResult,
+    OperationOutcome, ReadOptions, ReadResult, RotateSession, SessionChanges, SessionOperation, WriteOptions,
+    WriteResult,
 };
-use sojourn_service::service::{self, Permit, Wait};
+use sojourn_service::service::{self, Permit, RequestWaitReason};
 use tonic::{Request, Response, Status};
 
 use super::access::RequiresGrant;
 use super::convert;
-use super::handler::Handler;
+use super::handler::RequestHandler;
 use super::status::{Failure, Reason};
 use super::timeout;
 
-const LIFETIME_MS_DEFAULT: u64 = 300_000;
-const LIFETIME_MS_MAX: u64 = 3_600_000;
+const TOKEN_LIFETIME_MS_DEFAULT: u64 = 300_000;
+const TOKEN_LIFETIME_MS_MAX: u64 = 3_600_000;
 const AUDIENCE_BYTES_MAX: usize = 256;
 /// The length of a key or certificate thumbprint, which is a SHA-256 hash in unpadded base64url.
-const THUMBPRINT_BYTES: usize = 43;
+const THUMBPRINT_BASE64_LEN: usize = 43;
 
 /// The implementation of the gRPC `TokenService`.
 pub(super) struct TokenServiceImpl {
-    handler: Arc<Handler>,
-    tokens: Arc<TokenIssuer>,
+    handler: Arc<RequestHandler>,
+    token_issuer: Arc<TokenIssuer>,
 }
 
 impl TokenServiceImpl {
     #[must_use]
-    pub(super) fn new(handler: Arc<Handler>, tokens: Arc<TokenIssuer>) -> Self {
-        Self { handler, tokens }
+    pub(super) fn new(handler: Arc<RequestHandler>, token_issuer: Arc<TokenIssuer>) -> Self {
+        Self { handler, token_issuer }
     }
 
     async fn mint(
@@ -51,7 +52,7 @@ impl TokenServiceImpl {
             login_level_min: 1,
             ..ReadOptions::default()
         };
-        self.run_and_sign(permit, &request, Operation::Read(options), timeout).await
+        self.run_operation_and_sign_token(permit, &request, SessionOperation::Read(options), timeout).await
     }
 
     async fn refresh(
@@ -75,31 +76,35 @@ impl TokenServiceImpl {
         // The session ID is the refresh token. Rotate it without a grace period, and revoke the session if
         // the old ID is reused.
         let rotate = RotateSession {
-            new_id: SecretHash::FIRST,
+            new_id: SecretHash::ORIGINAL_ID,
             grace_ms: Some(0),
             changes: SessionChanges::default(),
             touch: true,
             return_session: true,
-            revoke_if_replaced: true,
+            revoke_if_id_replaced: true,
             options: WriteOptions { idempotency_key, causal_token, ..WriteOptions::default() },
         };
-        self.run_and_sign(permit, &mint, Operation::Rotate(rotate), timeout).await
+        self.run_operation_and_sign_token(permit, &mint, SessionOperation::Rotate(rotate), timeout).await
     }
 
     /// Runs a read or rotate operation on the session, and then signs an access token for the session's
     /// login.
-    async fn run_and_sign(
+    async fn run_operation_and_sign_token(
         &self,
         permit: &Permit<'_>,
         request: &pb::MintRequest,
-        operation: Operation,
+        operation: SessionOperation,
         timeout: Option<Duration>,
     ) -> Result<pb::MintResponse, Failure> {
-        let session_request = service::Request::new(request.session_id.clone(), operation);
-        let response = self.handler.service.resume(permit, session_request, Wait::Dispatch, timeout).await?;
-        let service::Response { outcome, key, session_id, .. } = response;
-        let (Outcome::Read(ReadResult { session, causal_token, .. })
-        | Outcome::Rotated(WriteResult { session: Some(session), causal_token, .. })) = outcome
+        let session_request = service::SessionRequest::new(request.session_id.clone(), operation);
+        let response = self
+            .handler
+            .request_service
+            .resume_request(permit, session_request, RequestWaitReason::SlowPath, timeout)
+            .await?;
+        let service::SessionResponse { outcome, session_key, new_session_id, .. } = response;
+        let (OperationOutcome::Read(ReadResult { session, causal_token, .. })
+        | OperationOutcome::Rotated(WriteResult { session: Some(session), causal_token, .. })) = outcome
         else {
             return Err(Failure::new(Reason::Internal, "unexpected response type"));
         };
@@ -113,28 +118,29 @@ impl TokenServiceImpl {
         // possible.
         let auth_time_ms = match auth.auth_time_ms {
             0 => {
-                let listed_login = self.handler.coordinator.listed_login_ms(
+                let listed_login = self.handler.coordinator.load_login_time_ms(
                     &request.namespace,
                     &auth.principal,
-                    key,
+                    session_key,
                     now_ms,
                 );
                 listed_login.await?.unwrap_or(session.created_at_ms)
             }
             explicit_ms => explicit_ms,
         };
-        let lifetime_ms = if request.lifetime_ms == 0 { LIFETIME_MS_DEFAULT } else { request.lifetime_ms };
+        let lifetime_ms =
+            if request.lifetime_ms == 0 { TOKEN_LIFETIME_MS_DEFAULT } else { request.lifetime_ms };
         let exp = now_ms.saturating_add(lifetime_ms).min(session.absolute_deadline_ms) / 1_000;
         let jti: u128 = self.handler.coordinator.env.rng.with(|rng| rng.random());
         let claims = Claims {
-            iss: self.tokens.issuer.clone(),
+            iss: self.token_issuer.issuer.clone(),
             sub: auth.principal,
             aud: request.audience.clone(),
             exp,
             iat: now_ms / 1_000,
             jti: format!("{jti:032x}"),
             client_id: permit.caller().name().unwrap_or_default().to_owned(),
-            sid: format!("{:032x}", u128::from_be_bytes(key.0)),
+            sid: format!("{:032x}", u128::from_be_bytes(session_key.0)),
             namespace: request.namespace.clone(),
             acr: auth.level.to_string(),
             amr: auth.methods,
@@ -143,8 +149,13 @@ impl TokenServiceImpl {
             cnf: token_bindings(request).map(|(_, claim, it)| (claim.to_owned(), it.clone())).collect(),
         };
         let signing_error = |_| Failure::new(Reason::Internal, "cannot sign the token");
-        let access_token = self.tokens.sign(&claims).map_err(signing_error)?;
-        Ok(pb::MintResponse { access_token, expires_at_ms: exp * 1_000, session_id, causal_token })
+        let access_token = self.token_issuer.sign(&claims).map_err(signing_error)?;
+        Ok(pb::MintResponse {
+            access_token,
+            expires_at_ms: exp * 1_000,
+            session_id: new_session_id,
+            causal_token,
+        })
     }
 
     pub(super) async fn introspect(
@@ -154,15 +165,15 @@ impl TokenServiceImpl {
         timeout: Option<Duration>,
     ) -> Result<pb::IntrospectResponse, Failure> {
         let coordinator = &self.handler.coordinator;
-        let verified = self.tokens.verify(&request.access_token, coordinator.env.clock.wall_ms());
+        let verified = self.token_issuer.verify(&request.access_token, coordinator.env.clock.wall_ms());
         let Some(claims) = verified.filter(|claims| claims.namespace == request.namespace) else {
             return Ok(pb::IntrospectResponse::default());
         };
         let key = Key(u128::from_str_radix(&claims.sid, 16).unwrap_or_default().to_be_bytes());
         let live = self
             .handler
-            .service
-            .execute(permit, timeout, |deadline| coordinator.is_live_by_key(key, deadline))
+            .request_service
+            .execute_request(permit, timeout, |deadline| coordinator.is_live_by_key(key, deadline))
             .await?;
         let claims = serde_json::to_string(&claims).unwrap_or_default();
         Ok(if live { pb::IntrospectResponse { active: true, claims } } else { Default::default() })
@@ -183,11 +194,11 @@ fn validate_mint_request(request: &pb::MintRequest) -> Result<(), Failure> {
     if !(1..=AUDIENCE_BYTES_MAX).contains(&request.audience.len()) {
         return Err(Failure::invalid_field("audience", "1 to 256 bytes long"));
     }
-    if request.lifetime_ms > LIFETIME_MS_MAX || (1..1_000).contains(&request.lifetime_ms) {
+    if request.lifetime_ms > TOKEN_LIFETIME_MS_MAX || (1..1_000).contains(&request.lifetime_ms) {
         return Err(Failure::invalid_field("lifetime_ms", "0, or 1000 to 3600000"));
     }
     let is_thumbprint = |text: &str| {
-        text.len() == THUMBPRINT_BYTES
+        text.len() == THUMBPRINT_BASE64_LEN
             && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
     };
     if let Some((field, ..)) = token_bindings(request).find(|(.., it)| !is_thumbprint(it)) {
@@ -222,6 +233,6 @@ unary! {
     introspect: IntrospectRequest -> IntrospectResponse by |this, permit, message, timeout| Self::introspect(this, &permit, message, timeout);
     get_keys: GetKeysRequest -> GetKeysResponse by |this, _permit, _message, _timeout| async {
         let answered_at_ms = this.handler.coordinator.env.clock.wall_ms();
-        Ok::<_, Failure>(pb::GetKeysResponse { jwks: this.tokens.key_set(answered_at_ms), answered_at_ms })
+        Ok::<_, Failure>(pb::GetKeysResponse { jwks: this.token_issuer.key_set(answered_at_ms), answered_at_ms })
     };
 }

@@ -12,7 +12,7 @@ use super::raft_types::LogId;
 /// The longest time that a node stays out of Raft elections after it was restored from an old disk snapshot.
 /// Without a limit, a cluster in which most voters were restored could never elect a leader, and the nodes
 /// need a leader to catch up.
-const ABSTENTION_MAX: Duration = Duration::from_secs(60);
+const ELECTION_ABSTENTION_DURATION_MAX: Duration = Duration::from_secs(60);
 
 impl MembershipHandle {
     /// Keeps this node out of Raft elections until its log has all committed entries, or for at most one
@@ -20,29 +20,30 @@ impl MembershipHandle {
     /// leader that lacks a committed change.
     pub fn abstain_until_caught_up(&self) {
         let core = &self.core;
-        *core.abstains_until.lock() = core.env.clock.monotonic() + ABSTENTION_MAX;
+        *core.election_abstention_ends_at.lock() =
+            core.env.clock.monotonic() + ELECTION_ABSTENTION_DURATION_MAX;
         core.raft.runtime_config().elect(false);
         let core = core.clone();
-        self.spawn("membership abstention", async move {
-            tokio::time::sleep(ABSTENTION_MAX).await;
+        self.spawn_background_task("membership abstention", async move {
+            tokio::time::sleep(ELECTION_ABSTENTION_DURATION_MAX).await;
             core.raft.runtime_config().elect(true);
         });
     }
 }
 
 impl MembershipCore {
-    pub(super) fn is_abstaining(&self) -> bool {
-        self.env.clock.monotonic() < *self.abstains_until.lock()
+    pub(super) fn is_abstaining_from_elections(&self) -> bool {
+        self.env.clock.monotonic() < *self.election_abstention_ends_at.lock()
     }
 
     /// Lets this node take part in Raft elections again if it has applied the log up to `committed`, which is
     /// the leader's commit index.
     pub(super) fn end_abstention_if_caught_up(&self, committed: Option<LogId>) {
-        if self.is_abstaining()
+        if self.is_abstaining_from_elections()
             && committed.is_some()
             && self.raft.metrics().borrow().last_applied >= committed
         {
-            *self.abstains_until.lock() = Duration::ZERO;
+            *self.election_abstention_ends_at.lock() = Duration::ZERO;
             self.raft.runtime_config().elect(true);
         }
     }

@@ -1,7 +1,7 @@
 //! Denies access to callers that present the certificate of a removed node.
 
 use sojourn_base::security::PeerIdentity;
-use sojourn_base::transport::RemovedNodes;
+use sojourn_base::transport::NodeRemovalCheck;
 
 use super::{Membership, NodeState};
 
@@ -17,7 +17,7 @@ impl Membership {
     }
 }
 
-impl RemovedNodes for Membership {
+impl NodeRemovalCheck for Membership {
     fn is_removed(&self, caller: &PeerIdentity) -> bool {
         match caller {
             PeerIdentity::Node { name, region } => self.is_name_removed(name, region),

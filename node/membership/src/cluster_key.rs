@@ -53,7 +53,7 @@ impl Membership {
 
     /// Returns an error if `local_replica` is still joining, and its cluster key differs from the majority's
     /// key. Such a node must not be assigned partitions, because it could not find any session.
-    pub(super) fn joining_key_error(
+    pub(super) fn wrong_key_error_if_joining(
         &self,
         local_replica: ReplicaId,
         key_file: &str,
@@ -141,9 +141,12 @@ mod tests {
         let others: Vec<u16> =
             seen.nodes_with_different_key(ReplicaId(1)).map(|(node, _)| node.replica.0).collect();
         assert_eq!(others, [3, 4]);
-        assert!(seen.joining_key_error(ReplicaId(3), "f").is_none(), "it is part of the layout already");
+        assert!(
+            seen.wrong_key_error_if_joining(ReplicaId(3), "f").is_none(),
+            "it is part of the layout already"
+        );
         assert!(matches!(
-            seen.joining_key_error(ReplicaId(4), "f"),
+            seen.wrong_key_error_if_joining(ReplicaId(4), "f"),
             Some(MembershipError::WrongClusterKey { .. })
         ));
     }

@@ -11,11 +11,11 @@ use tokio::sync::watch;
 
 use super::addresses::AddressExchange;
 use super::disk::Disk;
-use super::log_store::LogStore;
-use super::peers::{PeerClients, is_transient};
+use super::log_store::RaftLogStore;
+use super::peers::{PeerClients, is_transient_error};
 use super::publish::FatalErrorSender;
 use super::raft_types::{Raft, RaftPeer, to_replica_id};
-use super::unknown_peers::PeerVerifier;
+use super::unknown_peers::UnknownPeerVerifier;
 use super::{
     Change, ChangeOutcome, ClusterState, LocalNode, Membership, MembershipConfig, MembershipError,
     MembershipWatch, NodeState,
@@ -24,24 +24,24 @@ use super::{
 /// The state that the membership's background tasks and gRPC service share.
 pub(super) struct MembershipCore {
     pub(super) raft: Raft,
-    pub(super) replica: ReplicaId,
+    pub(super) local_replica_id: ReplicaId,
     pub(super) local_node: LocalNode,
     pub(super) config: MembershipConfig,
-    pub(super) peers: PeerClients,
+    pub(super) peer_clients: PeerClients,
     pub(super) address_exchange: AddressExchange,
-    pub(super) view: MembershipWatch,
+    pub(super) membership_watch: MembershipWatch,
     /// The cluster state after the last committed Raft log entry that this node has applied.
     pub(super) committed_state: watch::Receiver<Arc<ClusterState>>,
-    pub(super) fatal_error: Arc<FatalErrorSender>,
+    pub(super) fatal_error_sender: Arc<FatalErrorSender>,
     pub(super) env: Environment,
     pub(super) disk: Disk,
-    pub(super) log: LogStore,
-    pub(super) peer_verifier: PeerVerifier,
+    pub(super) log_store: RaftLogStore,
+    pub(super) peer_verifier: UnknownPeerVerifier,
     /// The monotonic time at which this node last received a request from a Raft leader.
     pub(super) last_leader_contact_at: Mutex<Duration>,
     /// The monotonic time until which this node stays out of Raft elections, because it was restored from an
     /// old disk snapshot. Zero if the node has not been restored or has caught up.
-    pub(super) abstains_until: Mutex<Duration>,
+    pub(super) election_abstention_ends_at: Mutex<Duration>,
 }
 
 /// The result of submitting a change to the local Raft instance.
@@ -53,7 +53,7 @@ enum LocalProposalResult {
 impl MembershipCore {
     /// Commits a membership change through Raft, and forwards it to the leader if necessary. Retries after
     /// transient errors until `timeout` expires.
-    pub(super) async fn propose_within(
+    pub(super) async fn propose_with_retries(
         &self,
         timeout: Duration,
         change: &Change,
@@ -63,7 +63,7 @@ impl MembershipCore {
         loop {
             let remaining = deadline.saturating_sub(self.env.clock.monotonic());
             match self.propose_once(change, remaining).await {
-                Err(error) if is_transient(&error) => {
+                Err(error) if is_transient_error(&error) => {
                     let delay = backoff.next_delay(&self.env);
                     if self.env.clock.monotonic() + delay >= deadline {
                         return Err(error);
@@ -81,9 +81,11 @@ impl MembershipCore {
     /// A joining node passes once it has exchanged addresses and key fingerprints with this node, unless its
     /// key is known to be wrong. The check is needed because the node that admitted it may run an earlier
     /// release, which does not compare keys.
-    pub(super) fn passes_key_check(&self, view: &Membership, replica: ReplicaId) -> bool {
+    pub(super) fn passes_cluster_key_check(&self, view: &Membership, replica: ReplicaId) -> bool {
         let is_joining = view.nodes.get(&replica).is_some_and(|node| node.state == NodeState::Joining);
-        !is_joining || self.address_exchange.has_contacted(replica) && view.key_mismatch(replica).is_none()
+        !is_joining
+            || self.address_exchange.has_exchanged_addresses_with(replica)
+                && view.key_mismatch(replica).is_none()
     }
 
     async fn propose_once(
@@ -94,7 +96,9 @@ impl MembershipCore {
         match self.propose_locally(change, timeout).await? {
             LocalProposalResult::Committed(outcome) => Ok(outcome),
             LocalProposalResult::ForwardToLeader(peer) => {
-                self.peers.propose(&peer.address, peer.expected_identity(), change, timeout).await
+                self.peer_clients
+                    .forward_proposal(&peer.address, peer.expected_identity(), change, timeout)
+                    .await
             }
         }
     }
@@ -116,20 +120,24 @@ impl MembershipCore {
         change: &Change,
         timeout: Duration,
     ) -> Result<LocalProposalResult, MembershipError> {
-        let view = self.view.borrow().clone();
+        let view = self.membership_watch.borrow().clone();
         let mut change = change.with_resolved_weight(&view.nodes);
-        super::zones::strip_unsupported_zone(&mut change, &view.nodes, &self.address_exchange.book.borrow());
+        super::zones::strip_unsupported_zone(
+            &mut change,
+            &view.nodes,
+            &self.address_exchange.address_book.borrow(),
+        );
         let write = tokio::time::timeout(timeout, self.raft.client_write(change));
         match write.await {
             Err(_) => Err(no_leader_error("a majority of the Raft voters is unreachable")),
             Ok(Ok(written)) => Ok(LocalProposalResult::Committed(written.data)),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
                 let leader = forward.leader_id.map(to_replica_id);
-                let peer = |id| self.view.borrow().nodes.get(&id).map(RaftPeer::from_node);
+                let peer = |id| self.membership_watch.borrow().nodes.get(&id).map(RaftPeer::from_node);
                 let known = leader.and_then(peer);
                 // Prefer the leader's address from the view, because Raft only knows the address with which a
                 // node was added. Never forward a change to this node itself.
-                let peer = known.or(forward.leader_node).filter(|_| leader != Some(self.replica));
+                let peer = known.or(forward.leader_node).filter(|_| leader != Some(self.local_replica_id));
                 peer.map(LocalProposalResult::ForwardToLeader)
                     .ok_or_else(|| no_leader_error("a leader election is in progress"))
             }
@@ -145,19 +153,20 @@ fn no_leader_error(detail: &str) -> MembershipError {
 
 /// Exponential backoff with jitter, so that nodes that start together do not retry together.
 pub(super) struct Backoff {
-    delay_ms: u64,
+    current_delay_ms: u64,
     delay_ms_max: u64,
 }
 
 impl Backoff {
     pub(super) fn new(config: &MembershipConfig) -> Self {
-        Self { delay_ms: config.retry_pause_ms_max.min(20), delay_ms_max: config.retry_pause_ms_max }
+        Self { current_delay_ms: config.retry_pause_ms_max.min(20), delay_ms_max: config.retry_pause_ms_max }
     }
 
     pub(super) fn next_delay(&mut self, env: &Environment) -> Duration {
         use sojourn_base::env::Rng;
-        let pause_ms = env.rng.with(|rng| rng.random_range(self.delay_ms / 2..=self.delay_ms));
-        self.delay_ms = (self.delay_ms * 2).min(self.delay_ms_max);
+        let pause_ms =
+            env.rng.with(|rng| rng.random_range(self.current_delay_ms / 2..=self.current_delay_ms));
+        self.current_delay_ms = (self.current_delay_ms * 2).min(self.delay_ms_max);
         Duration::from_millis(pause_ms)
     }
 }

@@ -13,7 +13,7 @@ use super::core::MembershipCore;
 
 /// Prevents repeated split votes: each time this node becomes a Raft candidate, waits for a random time
 /// before the node may start another election. Runs until the node shuts down.
-pub(super) async fn run(core: Arc<MembershipCore>) {
+pub(super) async fn run_election_backoff(core: Arc<MembershipCore>) {
     let mut metrics = core.raft.metrics();
     let mut last_candidate_term = 0;
     loop {
@@ -27,6 +27,6 @@ pub(super) async fn run(core: Arc<MembershipCore>) {
         core.raft.runtime_config().elect(false);
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         // Do not enable elections for a node that must still abstain after a restore.
-        core.raft.runtime_config().elect(!core.is_abstaining());
+        core.raft.runtime_config().elect(!core.is_abstaining_from_elections());
     }
 }

@@ -22,7 +22,7 @@ use super::{LocalNode, StartupService, start};
 #[derive(Clone)]
 pub struct MembershipHandle {
     pub(super) core: Arc<MembershipCore>,
-    pub(super) fatal_error: watch::Receiver<Option<MembershipError>>,
+    pub(super) fatal_error_receiver: watch::Receiver<Option<MembershipError>>,
     pub(super) shutdown_token: CancellationToken,
 }
 
@@ -49,25 +49,25 @@ impl MembershipHandle {
         channels: Arc<dyn PeerChannels>,
         startup_service: &StartupService,
     ) -> Result<Self, MembershipError> {
-        start::start(local, config, store, env, channels, startup_service).await
+        start::start_membership_service(local, config, store, env, channels, startup_service).await
     }
 
     /// Returns a receiver that provides the current membership and notifies of changes.
     #[must_use]
     pub fn watch(&self) -> MembershipWatch {
-        self.core.view.clone()
+        self.core.membership_watch.clone()
     }
 
     /// Returns this node's current view of the membership.
     #[must_use]
     pub fn current(&self) -> Arc<Membership> {
-        self.core.view.borrow().clone()
+        self.core.membership_watch.borrow().clone()
     }
 
     /// Returns this node's replica ID.
     #[must_use]
     pub fn replica_id(&self) -> ReplicaId {
-        self.core.replica
+        self.core.local_replica_id
     }
 
     /// Commits a membership change through the Raft leader.
@@ -88,7 +88,7 @@ impl MembershipHandle {
         timeout: Duration,
         change: &Change,
     ) -> Result<ChangeOutcome, MembershipError> {
-        match self.core.propose_within(timeout, change).await? {
+        match self.core.propose_with_retries(timeout, change).await? {
             ChangeOutcome::Refused(refusal) => Err(refusal.into()),
             outcome => Ok(outcome),
         }
@@ -111,13 +111,13 @@ impl MembershipHandle {
     /// # Errors
     /// Fails if the disk read fails.
     pub async fn log_end(&self) -> Result<(u64, u64), MembershipError> {
-        self.core.log.last_term_and_index().await
+        self.core.log_store.last_term_and_index().await
     }
 
     /// Starts looking for a peer whose connection was lost, in case its address has changed. This node keeps
     /// contacting the peer and the seed nodes until it has exchanged addresses with the peer.
     pub fn rediscover_peer(&self, replica: ReplicaId) {
-        self.core.address_exchange.mark_lost(replica);
+        self.core.address_exchange.mark_peer_disconnected(replica);
     }
 
     /// Waits until a read or write of the membership data fails with a disk error, and returns the error.
@@ -131,7 +131,7 @@ impl MembershipHandle {
     /// Waits until this node must stop, for example because it was removed or its disk failed, and returns
     /// the reason.
     pub async fn stopped(&self) -> MembershipError {
-        let mut receiver = self.fatal_error.clone();
+        let mut receiver = self.fatal_error_receiver.clone();
         let reason = receiver.wait_for(Option::is_some).await.ok().and_then(|receiver| receiver.clone());
         reason.unwrap_or(MembershipError::Stopped { detail: "the node is shutting down".to_owned() })
     }

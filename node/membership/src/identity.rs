@@ -6,7 +6,7 @@ use sojourn_base::env::{Rng, SharedRng};
 use sojourn_base::security::KeyFingerprint;
 use sojourn_model::session::ReplicaId;
 use sojourn_storage::store::keys::{
-    ClusterId, ConfiguredWeight, MetaValue, NodeName, SealFingerprint, StoreId,
+    ClusterId, ClusterKeyFingerprint, ConfiguredWeight, MetaValue, NodeName, StoreId,
 };
 use sojourn_storage::store::{Batch, StoreError};
 
@@ -19,12 +19,12 @@ use super::{JoinCandidate, LocalNode, MembershipError};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskIdentity {
     /// A random ID that is generated once for each data directory.
-    store_id: [u8; 16],
+    data_directory_id: [u8; 16],
     /// The node's replica ID, or `None` until the cluster has assigned one.
     pub replica: Option<ReplicaId>,
     /// The partition weight from the configuration that this node last reported to the cluster. `None` if it
     /// has never reported one.
-    announced_weight: Option<u32>,
+    last_announced_weight: Option<u32>,
     /// The fingerprint of the configured cluster key. It is saved to disk only after the node has joined, so
     /// that a node that was rejected for a wrong key can still start with the correct key.
     key_fingerprint: Option<KeyFingerprint>,
@@ -38,34 +38,35 @@ impl DiskIdentity {
     /// Fails if the disk belongs to another node or cluster, was written with a different cluster key, or
     /// cannot be accessed.
     pub async fn load(disk: &Disk, local: &LocalNode, rng: &SharedRng) -> Result<Self, MembershipError> {
-        let read = disk.run(|store| {
-            let owner = (ClusterId::get(store)?, NodeName::get(store)?, SealFingerprint::get(store)?);
-            let announced_weight = ConfiguredWeight::get(store)?.map(|weight| weight.0);
-            Ok((owner, StoreId::get(store)?, ReplicaId::get(store)?, announced_weight))
+        let read = disk.run_on_store(|store| {
+            let owner = (ClusterId::get(store)?, NodeName::get(store)?, ClusterKeyFingerprint::get(store)?);
+            let last_announced_weight = ConfiguredWeight::get(store)?.map(|weight| weight.0);
+            Ok((owner, StoreId::get(store)?, ReplicaId::get(store)?, last_announced_weight))
         });
-        let ((cluster_id, name, stored_fingerprint), store_id, replica, announced_weight) = read.await?;
+        let ((cluster_id, name, stored_fingerprint), data_directory_id, replica, last_announced_weight) =
+            read.await?;
         check_disk_owner("cluster", cluster_id.map(|id| id.0), &local.cluster_id)?;
         check_disk_owner("node", name.map(|name| name.0), &local.name)?;
         let key_fingerprint = local.key_fingerprint;
         let on_disk =
-            stored_fingerprint.and_then(|SealFingerprint(bytes)| KeyFingerprint::from_bytes(&bytes));
+            stored_fingerprint.and_then(|ClusterKeyFingerprint(bytes)| KeyFingerprint::from_bytes(&bytes));
         if let (Some(on_disk), Some(ours)) = (on_disk, key_fingerprint)
             && on_disk != ours
         {
             return Err(MembershipError::OtherKeyOnDisk { on_disk, ours, key_file: local.key_file.clone() });
         }
-        if let (Some(StoreId(store_id)), Some(_)) = (store_id, replica) {
-            return Ok(Self { store_id, replica, announced_weight, key_fingerprint });
+        if let (Some(StoreId(data_directory_id)), Some(_)) = (data_directory_id, replica) {
+            return Ok(Self { data_directory_id, replica, last_announced_weight, key_fingerprint });
         }
         // Reuse the store ID of an earlier start that did not finish joining, because the cluster may already
         // know it.
-        let store_id = store_id.unwrap_or_else(|| StoreId(rng.with(|rng| rng.random())));
+        let data_directory_id = data_directory_id.unwrap_or_else(|| StoreId(rng.with(|rng| rng.random())));
         let mut batch = Batch::default();
-        store_id.put(&mut batch);
+        data_directory_id.put(&mut batch);
         ClusterId(local.cluster_id.clone()).put(&mut batch);
         NodeName(local.name.clone()).put(&mut batch);
-        disk.write(batch).await?;
-        Ok(Self { store_id: store_id.0, replica, announced_weight, key_fingerprint })
+        disk.write_and_sync(batch).await?;
+        Ok(Self { data_directory_id: data_directory_id.0, replica, last_announced_weight, key_fingerprint })
     }
 
     /// Saves the replica ID that the cluster assigned, along with the fingerprint of the cluster key.
@@ -77,9 +78,9 @@ impl DiskIdentity {
         let mut batch = Batch::default();
         replica.put(&mut batch);
         if let Some(key) = self.key_fingerprint {
-            SealFingerprint(key.to_bytes()).put(&mut batch);
+            ClusterKeyFingerprint(key.to_bytes()).put(&mut batch);
         }
-        disk.write(batch).await
+        disk.write_and_sync(batch).await
     }
 
     /// Records on disk that this node has reported its configured partition weight to the cluster. Later
@@ -90,7 +91,7 @@ impl DiskIdentity {
     pub async fn save_announced_weight(disk: &Disk, local: &LocalNode) -> Result<(), StoreError> {
         let mut batch = Batch::default();
         ConfiguredWeight(local.weight).put(&mut batch);
-        disk.write(batch).await
+        disk.write_and_sync(batch).await
     }
 
     /// Builds the description of this node that is sent in join requests.
@@ -102,8 +103,8 @@ impl DiskIdentity {
             address: local.advertise.clone(),
             weight: local.weight,
             zone: local.zone.clone(),
-            store_id: encode_hex(&self.store_id),
-            keeps_weight: self.announced_weight == Some(local.weight),
+            store_id: encode_hex(&self.data_directory_id),
+            keeps_weight: self.last_announced_weight == Some(local.weight),
         }
     }
 }

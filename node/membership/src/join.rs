@@ -6,13 +6,13 @@ use sojourn_base::env::Environment;
 use sojourn_model::session::ReplicaId;
 
 use super::core::Backoff;
-use super::peers::{PeerClients, is_transient};
+use super::peers::{PeerClients, is_transient_error};
 use super::{ClusterState, JoinCandidate, MembershipConfig, MembershipError};
 
 /// Joins the cluster through the seed nodes. Retries until a seed admits this node, a seed rejects it
 /// permanently, or `join_timeout_ms` expires. Returns the assigned replica ID and the cluster state that the
 /// seed sent.
-pub(super) async fn join(
+pub(super) async fn join_with_retries(
     seeds: &[String],
     candidate: &JoinCandidate,
     peers: &PeerClients,
@@ -26,10 +26,11 @@ pub(super) async fn join(
     let mut backoff = Backoff::new(config);
     loop {
         let mut unreachable = Vec::new();
-        let error = match try_each_seed(seeds, candidate, peers, |seed| unreachable.push(seed)).await {
-            Err(error) if is_transient(&error) => error,
-            final_result => return final_result,
-        };
+        let error =
+            match try_join_through_each_seed(seeds, candidate, peers, |seed| unreachable.push(seed)).await {
+                Err(error) if is_transient_error(&error) => error,
+                final_result => return final_result,
+            };
         let detail = if unreachable.is_empty() {
             error.to_string()
         } else {
@@ -50,10 +51,10 @@ pub(super) async fn try_join_once(
     candidate: &JoinCandidate,
     peers: &PeerClients,
 ) -> Result<(ReplicaId, ClusterState), MembershipError> {
-    try_each_seed(seeds, candidate, peers, |_| {}).await
+    try_join_through_each_seed(seeds, candidate, peers, |_| {}).await
 }
 
-async fn try_each_seed<'s>(
+async fn try_join_through_each_seed<'s>(
     seeds: &'s [String],
     candidate: &JoinCandidate,
     peers: &PeerClients,
@@ -61,7 +62,7 @@ async fn try_each_seed<'s>(
 ) -> Result<(ReplicaId, ClusterState), MembershipError> {
     let mut last_error = MembershipError::NoCluster;
     for seed in seeds {
-        let response = peers.join(seed, candidate, false).await;
+        let response = peers.send_join_request(seed, candidate, false).await;
         if matches!(response, Err(MembershipError::Unreachable { .. })) {
             on_unreachable(seed);
         }
@@ -70,7 +71,7 @@ async fn try_each_seed<'s>(
             // without a leader.
             Err(MembershipError::Unreachable { .. }) if !matches!(last_error, MembershipError::NoCluster) => {
             }
-            Err(error) if is_transient(&error) => last_error = error,
+            Err(error) if is_transient_error(&error) => last_error = error,
             final_result => return final_result,
         }
     }

@@ -16,11 +16,11 @@ use super::disk::{self, Disk};
 use super::raft_types::{Entry, LogId, StorageError, StorageIoError, TypeConfig};
 
 #[derive(Clone)]
-pub(super) struct LogStore {
+pub(super) struct RaftLogStore {
     disk: Disk,
 }
 
-impl LogStore {
+impl RaftLogStore {
     pub(super) fn new(disk: Disk) -> Self {
         Self { disk }
     }
@@ -34,28 +34,28 @@ impl LogStore {
 
     /// Deletes the Raft log entries in `range`. If `purged` is given, atomically records it as the ID of the
     /// last entry that was purged from the start of the log.
-    async fn remove_range(&self, range: KeyRange, purged: Option<LogId>) -> Result<(), StoreError> {
+    async fn remove_log_entries(&self, range: KeyRange, purged: Option<LogId>) -> Result<(), StoreError> {
         let removal = move |store: &dyn Store| {
             let mut batch = Batch::default();
             for (key, _) in store.scan(Tree::Raft, &range.from, &range.to, usize::MAX)? {
                 batch.remove(Tree::Raft, key);
             }
             if let Some(purged) = purged {
-                disk::put(&mut batch, RaftKey::LastPurged, &purged)?;
+                disk::put_raft_value(&mut batch, RaftKey::LastPurged, &purged)?;
             }
             store.apply(batch)?;
             store.sync()
         };
-        self.disk.run(removal).await
+        self.disk.run_on_store(removal).await
     }
 }
 
 /// Returns the range of storage keys that covers the Raft log from entry `index` to its end.
 fn log_range_from(index: u64) -> KeyRange {
-    KeyRange { from: RaftKey::Log(index).encode(), to: RaftKey::log_end() }
+    KeyRange { from: RaftKey::Log(index).encode(), to: RaftKey::log_upper_bound() }
 }
 
-impl RaftLogReader<TypeConfig> for LogStore {
+impl RaftLogReader<TypeConfig> for RaftLogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -70,7 +70,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(index) => RaftKey::log_range(from, *index),
             Bound::Unbounded => log_range_from(from),
         };
-        let read = self.disk.run(move |store| {
+        let read = self.disk.run_on_store(move |store| {
             let entries = store.scan(Tree::Raft, &range.from, &range.to, usize::MAX)?;
             entries.iter().map(|(_, value)| disk::decode_stored_value(value)).collect()
         });
@@ -89,13 +89,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-impl RaftLogStorage<TypeConfig> for LogStore {
+impl RaftLogStorage<TypeConfig> for RaftLogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
-        let read = self.disk.run(|store| {
-            let purged: Option<LogId> = disk::read(store, RaftKey::LastPurged)?;
-            let last = store.last_before(Tree::Raft, &RaftKey::log_end())?;
+        let read = self.disk.run_on_store(|store| {
+            let purged: Option<LogId> = disk::read_raft_value_blocking(store, RaftKey::LastPurged)?;
+            let last = store.last_before(Tree::Raft, &RaftKey::log_upper_bound())?;
             // The same tree also stores the vote and the state machine, so the key that was found may not be
             // a log entry.
             let last = last.filter(|(key, _)| matches!(RaftKey::decode(key), Ok(RaftKey::Log(_))));
@@ -113,12 +113,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), StorageError> {
         let to_storage_error = |error| StorageIoError::write_vote(AnyError::new(&error));
         let mut batch = Batch::default();
-        disk::put(&mut batch, RaftKey::Vote, vote).map_err(to_storage_error)?;
-        Ok(self.disk.write(batch).await.map_err(to_storage_error)?)
+        disk::put_raft_value(&mut batch, RaftKey::Vote, vote).map_err(to_storage_error)?;
+        Ok(self.disk.write_and_sync(batch).await.map_err(to_storage_error)?)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, StorageError> {
-        let read = self.disk.read(RaftKey::Vote).await;
+        let read = self.disk.read_raft_value(RaftKey::Vote).await;
         read.map_err(|error| StorageIoError::read_vote(AnyError::new(&error)).into())
     }
 
@@ -131,21 +131,22 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let to_storage_error =
             |error: StoreError| StorageError::from(StorageIoError::write_logs(AnyError::new(&error)));
         for entry in entries {
-            disk::put(&mut batch, RaftKey::Log(entry.log_id.index), &entry).map_err(to_storage_error)?;
+            disk::put_raft_value(&mut batch, RaftKey::Log(entry.log_id.index), &entry)
+                .map_err(to_storage_error)?;
         }
-        self.disk.write(batch).await.map_err(to_storage_error)?;
+        self.disk.write_and_sync(batch).await.map_err(to_storage_error)?;
         callback.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let removed = self.remove_range(log_range_from(log_id.index), None).await;
+        let removed = self.remove_log_entries(log_range_from(log_id.index), None).await;
         removed.map_err(|error| StorageIoError::write_logs(AnyError::new(&error)).into())
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let range = RaftKey::log_range(0, log_id.index.saturating_add(1));
-        let removed = self.remove_range(range, Some(log_id)).await;
+        let removed = self.remove_log_entries(range, Some(log_id)).await;
         removed.map_err(|error| StorageIoError::write_logs(AnyError::new(&error)).into())
     }
 }

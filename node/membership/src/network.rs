@@ -16,7 +16,7 @@ use sojourn_model::session::ReplicaId;
 use sojourn_proto::membership::v1::RaftRequest;
 use tonic::Status;
 
-use super::peers::{PeerClients, with_timeout};
+use super::peers::{PeerClients, await_response_with_timeout};
 use super::publish::FatalErrorSender;
 use super::raft_types::{RaftPeer, TypeConfig, to_replica_id};
 use super::{MembershipError, MembershipWatch, Refusal, disk};
@@ -24,22 +24,22 @@ use super::{MembershipError, MembershipWatch, Refusal, disk};
 /// Creates a [`RaftClient`] for each Raft member.
 #[derive(Clone)]
 pub(super) struct RaftClientFactory {
-    pub(super) peers: PeerClients,
-    pub(super) view: MembershipWatch,
-    pub(super) replica: ReplicaId,
+    pub(super) peer_clients: PeerClients,
+    pub(super) membership_watch: MembershipWatch,
+    pub(super) local_replica_id: ReplicaId,
     /// The `host:port` address at which other nodes can reach this node.
     pub(super) advertised_address: String,
     pub(super) retry_delay: Duration,
-    pub(super) fatal_error: Arc<FatalErrorSender>,
+    pub(super) fatal_error_sender: Arc<FatalErrorSender>,
 }
 
 /// A client that sends Raft requests to one other member, called the target.
 pub(super) struct RaftClient {
     factory: RaftClientFactory,
-    target_id: u64,
+    target_raft_id: u64,
     /// The address and identity that the target node had when it was added to Raft. They are used only if
     /// this node's current membership does not list the target.
-    initial_peer: RaftPeer,
+    fallback_target: RaftPeer,
 }
 
 #[derive(Clone, Copy)]
@@ -52,8 +52,8 @@ enum RaftMethod {
 impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
     type Network = RaftClient;
 
-    async fn new_client(&mut self, target_id: u64, node: &RaftPeer) -> RaftClient {
-        RaftClient { factory: self.clone(), target_id, initial_peer: node.clone() }
+    async fn new_client(&mut self, target_raft_id: u64, node: &RaftPeer) -> RaftClient {
+        RaftClient { factory: self.clone(), target_raft_id, fallback_target: node.clone() }
     }
 }
 
@@ -61,17 +61,17 @@ type RaftRpcError<E> = RPCError<u64, RaftPeer, RaftError<u64, E>>;
 
 impl RaftClient {
     /// Returns the current address and identity of the node that this client sends requests to.
-    fn current_peer(&self) -> RaftPeer {
-        let view = self.factory.view.borrow();
-        let node = view.nodes.get(&to_replica_id(self.target_id));
-        node.map_or_else(|| self.initial_peer.clone(), RaftPeer::from_node)
+    fn current_target(&self) -> RaftPeer {
+        let view = self.factory.membership_watch.borrow();
+        let node = view.nodes.get(&to_replica_id(self.target_raft_id));
+        node.map_or_else(|| self.fallback_target.clone(), RaftPeer::from_node)
     }
 
     /// Encodes and sends a Raft request, and decodes the response. An error from the peer's Raft instance is
     /// returned as a remote error. Any other failure is reported to openraft as an unreachable peer.
     async fn send_request<Answer, E>(
         &self,
-        call: RaftMethod,
+        method: RaftMethod,
         request: &impl Serialize,
         option: &RPCOption,
     ) -> Result<Answer, RaftRpcError<E>>
@@ -79,39 +79,44 @@ impl RaftClient {
         Answer: DeserializeOwned,
         E: std::error::Error + DeserializeOwned,
     {
-        let unreachable = |error: &RequestFailed| RPCError::Unreachable(Unreachable::new(error));
+        let unreachable = |error: &RaftRequestError| RPCError::Unreachable(Unreachable::new(error));
         let payload =
-            disk::encode(request).map_err(|error| unreachable(&RequestFailed(error.to_string())))?;
-        let response = self.send_payload(call, payload, option.hard_ttl()).await;
+            disk::encode_json(request).map_err(|error| unreachable(&RaftRequestError(error.to_string())))?;
+        let response = self.send_payload(method, payload, option.hard_ttl()).await;
         let response = response.map_err(|status| {
             self.factory.stop_if_removed(&status);
-            unreachable(&RequestFailed(status.message().to_owned()))
+            unreachable(&RaftRequestError(status.message().to_owned()))
         })?;
-        let response: Result<Answer, RaftError<u64, E>> =
-            disk::decode(&response).map_err(|error| unreachable(&RequestFailed(error.to_string())))?;
-        response.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target_id, error)))
+        let response: Result<Answer, RaftError<u64, E>> = disk::decode_json(&response)
+            .map_err(|error| unreachable(&RaftRequestError(error.to_string())))?;
+        response.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target_raft_id, error)))
     }
 
     async fn send_payload(
         &self,
-        call: RaftMethod,
+        method: RaftMethod,
         payload: Vec<u8>,
         timeout: Duration,
     ) -> Result<Bytes, Status> {
-        let peer = self.current_peer();
-        let mut client = self.factory.peers.client(&peer.address, peer.expected_identity());
+        let peer = self.current_target();
+        let mut client =
+            self.factory.peer_clients.client_for_address(&peer.address, peer.expected_identity());
         let request = RaftRequest {
-            cluster_id: self.factory.peers.cluster_id.clone(),
-            replica_id: u32::from(self.factory.replica.0),
-            to_replica_id: u32::from(to_replica_id(self.target_id).0),
-            epoch: self.factory.view.borrow().epoch,
+            cluster_id: self.factory.peer_clients.cluster_id.clone(),
+            replica_id: u32::from(self.factory.local_replica_id.0),
+            to_replica_id: u32::from(to_replica_id(self.target_raft_id).0),
+            epoch: self.factory.membership_watch.borrow().epoch,
             address: self.factory.advertised_address.clone(),
             payload: payload.into(),
         };
-        let response = match call {
-            RaftMethod::AppendEntries => with_timeout(timeout, client.append_entries(request)).await,
-            RaftMethod::Vote => with_timeout(timeout, client.vote(request)).await,
-            RaftMethod::InstallSnapshot => with_timeout(timeout, client.install_snapshot(request)).await,
+        let response = match method {
+            RaftMethod::AppendEntries => {
+                await_response_with_timeout(timeout, client.append_entries(request)).await
+            }
+            RaftMethod::Vote => await_response_with_timeout(timeout, client.vote(request)).await,
+            RaftMethod::InstallSnapshot => {
+                await_response_with_timeout(timeout, client.install_snapshot(request)).await
+            }
         };
         response.map(|response| response.payload)
     }
@@ -123,10 +128,10 @@ impl RaftClientFactory {
     /// Removal is permanent, so a report from any member can be trusted. This is the only way for a former
     /// leader to learn that it was removed during a network partition.
     fn stop_if_removed(&self, status: &Status) {
-        if let Ok(Refusal::Removed { replica }) = disk::decode(status.details())
-            && replica == self.replica
+        if let Ok(Refusal::Removed { replica }) = disk::decode_json(status.details())
+            && replica == self.local_replica_id
         {
-            self.fatal_error.send_replace(Some(MembershipError::Removed { replica }));
+            self.fatal_error_sender.send_replace(Some(MembershipError::Removed { replica }));
         }
     }
 }
@@ -134,7 +139,7 @@ impl RaftClientFactory {
 /// The error message of a Raft request that could not be completed.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct RequestFailed(String);
+struct RaftRequestError(String);
 
 impl RaftNetwork<TypeConfig> for RaftClient {
     async fn append_entries(

@@ -14,7 +14,7 @@ use sojourn_proto::membership::v1::{Announcement, JoinRequest, MeetRequest, Meet
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::bootstrap::STARTING_STATUS_DETAILS;
+use super::bootstrap::NODE_STARTING_STATUS_DETAILS;
 use super::identity::decode_hex;
 use super::{
     Change, ChangeOutcome, ClusterState, JoinCandidate, MembershipError, MembershipWatch, Refusal, disk,
@@ -23,36 +23,40 @@ use super::{
 /// Sends requests to the membership service of other nodes.
 #[derive(Clone)]
 pub(super) struct PeerClients {
-    pub(super) channels: Arc<dyn PeerChannels>,
+    pub(super) grpc_channels: Arc<dyn PeerChannels>,
     pub(super) cluster_id: String,
     /// The fingerprint of this node's cluster key.
     pub(super) key_fingerprint: Option<KeyFingerprint>,
     pub(super) message_bytes_max: usize,
     pub(super) request_timeout: Duration,
     /// This node's view of the membership, or `None` until the node has joined.
-    pub(super) view: Option<MembershipWatch>,
+    pub(super) membership_watch: Option<MembershipWatch>,
 }
 
 impl PeerClients {
-    pub(super) fn client(&self, address: &str, expect: PeerExpectation) -> MembershipServiceClient<Channel> {
-        MembershipServiceClient::new(self.channels.channel(address, expect))
+    pub(super) fn client_for_address(
+        &self,
+        address: &str,
+        expect: PeerExpectation,
+    ) -> MembershipServiceClient<Channel> {
+        MembershipServiceClient::new(self.grpc_channels.channel(address, expect))
             .max_decoding_message_size(self.message_bytes_max)
             .max_encoding_message_size(self.message_bytes_max)
     }
 
     /// Returns the epoch (version) of this node's membership, which is the index of the last applied Raft log
     /// entry. Returns 0 if the node has not joined yet.
-    fn epoch(&self) -> u64 {
-        self.view.as_ref().map_or(0, |view| view.borrow().epoch)
+    fn membership_epoch(&self) -> u64 {
+        self.membership_watch.as_ref().map_or(0, |view| view.borrow().epoch)
     }
 
     /// Sends a join request to `address`, and returns the assigned replica ID and the peer's cluster state.
     /// `may_bootstrap` tells the peer that this node will bootstrap the cluster if none exists.
-    pub(super) async fn join(
+    pub(super) async fn send_join_request(
         &self,
         address: &str,
         candidate: &JoinCandidate,
-        founds: bool,
+        may_bootstrap: bool,
     ) -> Result<(ReplicaId, ClusterState), MembershipError> {
         let request = JoinRequest {
             cluster_id: self.cluster_id.clone(),
@@ -64,17 +68,17 @@ impl PeerClients {
             supports_zones: true,
             store_id: decode_hex(&candidate.store_id).unwrap_or_default().into(),
             keeps_weight: candidate.keeps_weight,
-            epoch: self.epoch(),
+            epoch: self.membership_epoch(),
             key_fingerprint: self.key_fingerprint.map(KeyFingerprint::to_bytes).unwrap_or_default().into(),
-            founds,
+            founds: may_bootstrap,
         };
-        let mut client = self.client(address, PeerExpectation::AnyNode);
-        let response = with_timeout(self.request_timeout, client.join(request)).await;
+        let mut client = self.client_for_address(address, PeerExpectation::AnyNode);
+        let response = await_response_with_timeout(self.request_timeout, client.join(request)).await;
         let response = response.map_err(|status| error_from_status(address, &status))?;
         let invalid_id = || Status::data_loss("the response has no valid replica ID");
         let replica = u16::try_from(response.replica_id).ok().filter(|id| *id > 0);
         let replica = replica.ok_or_else(|| error_from_status(address, &invalid_id()))?;
-        Ok((ReplicaId(replica), disk::decode(&response.state)?))
+        Ok((ReplicaId(replica), disk::decode_json(&response.state)?))
     }
 
     /// Sends the node addresses in `announcements` to the node at `address`, which responds with the
@@ -92,17 +96,17 @@ impl PeerClients {
             cluster_id: self.cluster_id.clone(),
             replica_id,
             announcements,
-            epoch: self.epoch(),
+            epoch: self.membership_epoch(),
         };
-        let mut client = self.client(address, expect.clone());
-        match with_timeout(self.request_timeout, client.meet(request)).await {
+        let mut client = self.client_for_address(address, expect.clone());
+        match await_response_with_timeout(self.request_timeout, client.meet(request)).await {
             Ok(response) => Ok(Some(response)),
             Err(status) if status.code() == Code::Unimplemented => Ok(None),
             Err(status) => {
                 // Drop the cached channel. A dead connection can appear to be open long after the peer has
                 // restarted.
                 if status.code() == Code::DeadlineExceeded {
-                    self.channels.forget(address, &expect);
+                    self.grpc_channels.forget(address, &expect);
                 }
                 Err(error_from_status(address, &status))
             }
@@ -110,7 +114,7 @@ impl PeerClients {
     }
 
     /// Forwards a membership change to the Raft leader at `address`, and returns the outcome.
-    pub(super) async fn propose(
+    pub(super) async fn forward_proposal(
         &self,
         address: &str,
         expect: PeerExpectation,
@@ -118,11 +122,12 @@ impl PeerClients {
         timeout: Duration,
     ) -> Result<ChangeOutcome, MembershipError> {
         let request =
-            ProposeRequest { cluster_id: self.cluster_id.clone(), change: disk::encode(change)?.into() };
-        let mut client = self.client(address, expect);
-        let response = with_timeout(timeout.min(self.request_timeout), client.propose(request)).await;
+            ProposeRequest { cluster_id: self.cluster_id.clone(), change: disk::encode_json(change)?.into() };
+        let mut client = self.client_for_address(address, expect);
+        let response =
+            await_response_with_timeout(timeout.min(self.request_timeout), client.propose(request)).await;
         let response = response.map_err(|status| error_from_status(address, &status))?;
-        Ok(disk::decode(&response.outcome)?)
+        Ok(disk::decode_json(&response.outcome)?)
     }
 }
 
@@ -131,17 +136,17 @@ impl PeerClients {
 pub async fn fetch_key_fingerprints(
     addresses: impl Iterator<Item = &String>,
     cluster_id: &str,
-    channels: Arc<dyn PeerChannels>,
+    grpc_channels: Arc<dyn PeerChannels>,
     request_timeout: Duration,
 ) -> Vec<(String, KeyFingerprint)> {
     let cluster_id = cluster_id.to_owned();
     let peers = PeerClients {
-        channels,
+        grpc_channels,
         cluster_id,
         key_fingerprint: None,
         message_bytes_max: 4 << 20,
         request_timeout,
-        view: None,
+        membership_watch: None,
     };
     // Replica ID 0 identifies a caller that is not a member. The peer then returns only its key fingerprint.
     let anonymous = ReplicaId(0);
@@ -156,7 +161,7 @@ pub async fn fetch_key_fingerprints(
 }
 
 /// Awaits a gRPC response for at most `timeout`, and returns its message.
-pub(super) async fn with_timeout<T>(
+pub(super) async fn await_response_with_timeout<T>(
     timeout: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Status> {
@@ -168,20 +173,20 @@ pub(super) async fn with_timeout<T>(
 
 /// Returns whether a request that failed with `error` may succeed if it is retried, on the same node or on
 /// another.
-pub(super) fn is_transient(error: &MembershipError) -> bool {
+pub(super) fn is_transient_error(error: &MembershipError) -> bool {
     use MembershipError::{NoLeader, Refused, Unreachable};
     matches!(error, NoLeader { .. } | Unreachable { .. } | Refused(Refusal::NotFounded))
 }
 
 /// Converts the gRPC status of a failed request to `peer` into a membership error.
 fn error_from_status(peer: &str, status: &Status) -> MembershipError {
-    if let Ok(refusal) = disk::decode::<Refusal>(status.details()) {
+    if let Ok(refusal) = disk::decode_json::<Refusal>(status.details()) {
         return MembershipError::Refused(refusal);
     }
     let detail = status.message().to_owned();
     // Only local transport errors have a source. A status that the peer sent has none.
     let is_unreachable = status.code() == Code::DeadlineExceeded || status.source().is_some();
-    if is_unreachable || status.details() == STARTING_STATUS_DETAILS {
+    if is_unreachable || status.details() == NODE_STARTING_STATUS_DETAILS {
         return MembershipError::Unreachable { peer: peer.to_owned(), detail };
     }
     match status.code() {

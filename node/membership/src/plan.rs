@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sojourn_model::placement::{Move, fewest_replicas};
+use sojourn_model::placement::{Move, lowest_replica_count_by_region};
 use sojourn_model::session::{Partition, ReplicaId};
 
 use super::{Change, ChangeOutcome, ClusterState, Membership, NodeState, Refusal, desired_voters};
@@ -57,8 +57,8 @@ impl Membership {
         };
         let partitions = (0..=u16::MAX).map(Partition).zip(&self.layout.partitions);
         let lost = partitions.filter(|(_, regions)| is_lost(regions.values().flatten().copied().collect()));
-        let before = fewest_replicas(&self.layout);
-        let after = fewest_replicas(&newest);
+        let before = lowest_replica_count_by_region(&self.layout);
+        let after = lowest_replica_count_by_region(&newest);
         let regions = before.keys().chain(after.keys()).cloned();
         let count_in =
             |fewest: &BTreeMap<String, usize>, region: &str| fewest.get(region).copied().unwrap_or_default();

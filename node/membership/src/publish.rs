@@ -9,7 +9,7 @@ use sojourn_model::session::ReplicaId;
 use tokio::sync::watch;
 
 use super::addresses::AddressBook;
-use super::raft_types::{RaftMetrics, raft_id, to_replica_id};
+use super::raft_types::{RaftMetrics, to_raft_id, to_replica_id};
 use super::{ClusterState, Membership, MembershipError, NodeState};
 
 /// The sending end of a watch channel for the error that forces this node to stop. The channel contains
@@ -18,26 +18,26 @@ pub(super) type FatalErrorSender = watch::Sender<Option<MembershipError>>;
 
 /// The background task that builds the `Membership` value that the rest of the node watches. It combines the
 /// committed cluster state, Raft's current leader and voters, and the peers' latest addresses.
-pub(super) struct ViewPublisher {
-    pub(super) replica: ReplicaId,
+pub(super) struct MembershipPublisher {
+    pub(super) local_replica_id: ReplicaId,
     /// The path of this node's cluster key file, for log and error messages.
-    pub(super) key_file: String,
+    pub(super) cluster_key_path: String,
     pub(super) committed_state: watch::Receiver<Arc<ClusterState>>,
-    pub(super) metrics: watch::Receiver<RaftMetrics>,
+    pub(super) raft_metrics: watch::Receiver<RaftMetrics>,
     pub(super) address_book: watch::Receiver<AddressBook>,
-    pub(super) view: watch::Sender<Arc<Membership>>,
-    pub(super) fatal_error: Arc<FatalErrorSender>,
+    pub(super) membership_sender: watch::Sender<Arc<Membership>>,
+    pub(super) fatal_error_sender: Arc<FatalErrorSender>,
 }
 
-impl ViewPublisher {
+impl MembershipPublisher {
     /// Publishes a new `Membership` value whenever the cluster state, Raft's status or a peer address
     /// changes. Runs until Raft shuts down.
     pub(super) async fn run(mut self) {
         loop {
-            self.publish();
+            self.publish_if_changed();
             let changed = tokio::select! {
                 changed = self.committed_state.changed() => changed,
-                changed = self.metrics.changed() => changed,
+                changed = self.raft_metrics.changed() => changed,
                 changed = self.address_book.changed() => changed,
             };
             if changed.is_err() {
@@ -46,19 +46,24 @@ impl ViewPublisher {
         }
     }
 
-    fn publish(&mut self) {
+    fn publish_if_changed(&mut self) {
         let state = self.committed_state.borrow_and_update().clone();
-        let metrics = self.metrics.borrow_and_update().clone();
+        let metrics = self.raft_metrics.borrow_and_update().clone();
         let book = self.address_book.borrow_and_update().clone();
         if let Err(fatal) = &metrics.running_state {
             let detail = fatal.to_string();
-            self.fatal_error.send_replace(Some(MembershipError::Stopped { detail }));
+            self.fatal_error_sender.send_replace(Some(MembershipError::Stopped { detail }));
         }
-        if state.nodes.get(&self.replica).is_some_and(|local_node| local_node.state == NodeState::Removed) {
-            self.fatal_error.send_replace(Some(MembershipError::Removed { replica: self.replica }));
+        if state
+            .nodes
+            .get(&self.local_replica_id)
+            .is_some_and(|local_node| local_node.state == NodeState::Removed)
+        {
+            self.fatal_error_sender
+                .send_replace(Some(MembershipError::Removed { replica: self.local_replica_id }));
         }
-        self.view.send_if_modified(|view| {
-            let Some(next) = updated_view(view, &state, &metrics, &book) else { return false };
+        self.membership_sender.send_if_modified(|view| {
+            let Some(next) = build_membership_if_changed(view, &state, &metrics, &book) else { return false };
             if next.keys != view.keys {
                 self.check_cluster_keys(view, &next);
             }
@@ -70,25 +75,25 @@ impl ViewPublisher {
     /// Logs a warning for each peer that has just reported a cluster key that differs from this node's key.
     /// Stops this node if it is still joining and its key differs from the majority's key.
     fn check_cluster_keys(&self, before: &Membership, view: &Membership) {
-        let mismatches = view.nodes_with_different_key(self.replica);
+        let mismatches = view.nodes_with_different_key(self.local_replica_id);
         for (node, theirs) in
             mismatches.filter(|(node, theirs)| before.keys.get(&node.replica) != Some(theirs))
         {
             sojourn_base::warn!(
-                node = node.name, region = node.region, %theirs, ours = ?view.keys.get(&self.replica),
+                node = node.name, region = node.region, %theirs, ours = ?view.keys.get(&self.local_replica_id),
                 "WRONG_CLUSTER_KEY: another node uses a different cluster key; compare keys.cluster_key_file \
-                 on both nodes (on this node: {})", self.key_file
+                 on both nodes (on this node: {})", self.cluster_key_path
             );
         }
-        if let Some(error) = view.joining_key_error(self.replica, &self.key_file) {
-            self.fatal_error.send_replace(Some(error));
+        if let Some(error) = view.wrong_key_error_if_joining(self.local_replica_id, &self.cluster_key_path) {
+            self.fatal_error_sender.send_replace(Some(error));
         }
     }
 }
 
 /// Builds the `Membership` value that the node starts with, before Raft is running. The nodes come from
 /// `state`, and their latest addresses and key fingerprints come from `book`.
-pub(super) fn initial_view(state: &ClusterState, book: &AddressBook) -> Membership {
+pub(super) fn build_initial_membership(state: &ClusterState, book: &AddressBook) -> Membership {
     let mut membership = Membership::from(state);
     book.apply_addresses(&mut membership.nodes);
     membership.keys = book.key_fingerprints(&membership.nodes);
@@ -114,7 +119,7 @@ impl From<&ClusterState> for Membership {
 
 /// Builds a new `Membership` value from the latest cluster state, Raft status and addresses. Returns `None`
 /// if nothing has changed since `view`.
-fn updated_view(
+fn build_membership_if_changed(
     view: &Membership,
     state: &ClusterState,
     metrics: &RaftMetrics,
@@ -154,7 +159,7 @@ fn reuse_or_compute_layout(view: &Membership, state: &ClusterState) -> Arc<Layou
 }
 
 /// Returns all Raft members, mapped to `true` for voters and `false` for learners.
-pub(super) fn raft_members(metrics: &RaftMetrics) -> BTreeMap<ReplicaId, bool> {
+pub(super) fn is_voter_by_raft_member(metrics: &RaftMetrics) -> BTreeMap<ReplicaId, bool> {
     let membership = metrics.membership_config.membership();
     let voters: Vec<u64> = membership.voter_ids().collect();
     let member = |(id, _): (&u64, _)| (to_replica_id(*id), voters.contains(id));
@@ -164,9 +169,9 @@ pub(super) fn raft_members(metrics: &RaftMetrics) -> BTreeMap<ReplicaId, bool> {
 /// Returns whether `replica` has acknowledged every entry in the Raft leader's log. `metrics` must come from
 /// the leader.
 pub(super) fn is_caught_up(metrics: &RaftMetrics, replica: ReplicaId) -> bool {
-    if metrics.id == raft_id(replica) {
+    if metrics.id == to_raft_id(replica) {
         return true;
     }
-    let matched = metrics.replication.as_ref().and_then(|progress| *progress.get(&raft_id(replica))?);
+    let matched = metrics.replication.as_ref().and_then(|progress| *progress.get(&to_raft_id(replica))?);
     matched.is_some_and(|matched| Some(matched.index) >= metrics.last_log_index)
 }

@@ -48,7 +48,7 @@ impl RaftPeer {
     }
 }
 
-pub(super) fn raft_id(replica: ReplicaId) -> u64 {
+pub(super) fn to_raft_id(replica: ReplicaId) -> u64 {
     u64::from(replica.0)
 }
 

@@ -19,8 +19,8 @@ use sojourn_storage::store::keys::{MetaValue, RaftKey, StoreKey};
 use sojourn_storage::store::{Batch, Store, StoreError, Tree};
 
 use super::disk::{self, Disk};
-use super::log_store::LogStore;
-use super::raft_types::{LogId, RaftPeer, SnapshotMeta, StoredMembership, raft_id, to_replica_id};
+use super::log_store::RaftLogStore;
+use super::raft_types::{LogId, RaftPeer, SnapshotMeta, StoredMembership, to_raft_id, to_replica_id};
 use super::state_machine::{AppliedState, StoredSnapshot};
 use super::{ClusterState, MembershipError, Node, NodeState, Refusal};
 
@@ -90,13 +90,13 @@ pub struct RecoveryLosses {
 /// The Raft state of a surviving node, read from its disk in order to recover the cluster after most voters
 /// were permanently lost.
 pub struct Survivor {
-    replica: ReplicaId,
-    state: ClusterState,
+    local_replica_id: ReplicaId,
+    cluster_state: ClusterState,
     /// The sets of Raft voters. There is normally one set, but there are two while Raft changes its voters
     /// (joint consensus).
     voter_sets: Vec<BTreeSet<ReplicaId>>,
     last_log_id: LogId,
-    vote_term: u64,
+    last_vote_term: u64,
 }
 
 impl Survivor {
@@ -106,29 +106,30 @@ impl Survivor {
     /// # Errors
     /// Fails if the disk cannot be read, or does not belong to a current member.
     pub async fn read(disk: &Disk) -> Result<Self, MembershipError> {
-        let replica = disk.run(ReplicaId::get).await?;
-        let mut applied: AppliedState = disk.read(RaftKey::StateMachine).await?.unwrap_or_default();
-        let mut log = LogStore::new(disk.clone());
+        let local_replica_id = disk.run_on_store(ReplicaId::get).await?;
+        let mut applied: AppliedState =
+            disk.read_raft_value(RaftKey::StateMachine).await?.unwrap_or_default();
+        let mut log = RaftLogStore::new(disk.clone());
         let to_membership_error =
             |error: super::raft_types::StorageError| MembershipError::Stopped { detail: error.to_string() };
         let next_index = applied.last.map_or(0, |last| last.index + 1);
         for entry in log.try_get_log_entries(next_index..).await.map_err(to_membership_error)? {
-            applied.apply(entry);
+            applied.apply_log_entry(entry);
         }
-        let vote_term =
+        let last_vote_term =
             log.read_vote().await.map_err(to_membership_error)?.map_or(0, |vote| vote.leader_id().term);
-        let (Some(replica), Some(last_log_id)) = (replica, applied.last) else {
+        let (Some(local_replica_id), Some(last_log_id)) = (local_replica_id, applied.last) else {
             return Err(RecoveryError::NoMember.into());
         };
-        match applied.state.nodes.get(&replica).map(|node| node.state) {
+        match applied.state.nodes.get(&local_replica_id).map(|node| node.state) {
             None => return Err(RecoveryError::NoMember.into()),
-            Some(NodeState::Removed) => return Err(RecoveryError::Removed(replica).into()),
+            Some(NodeState::Removed) => return Err(RecoveryError::Removed(local_replica_id).into()),
             Some(_) => {}
         }
         let voter_sets = applied.membership.membership().get_joint_config();
         let voter_sets =
             voter_sets.iter().map(|set| set.iter().copied().map(to_replica_id).collect()).collect();
-        Ok(Self { replica, state: applied.state, voter_sets, last_log_id, vote_term })
+        Ok(Self { local_replica_id, cluster_state: applied.state, voter_sets, last_log_id, last_vote_term })
     }
 
     /// Returns the other nodes, which must all be contacted before this node recovers the cluster from the
@@ -140,7 +141,7 @@ impl Survivor {
     pub fn other_nodes(&self) -> Vec<Node> {
         let is_voter = |node: &Node| self.voter_sets.iter().any(|voters| voters.contains(&node.replica));
         let must_contact = |node: &&Node| node.state != NodeState::Removed || is_voter(node);
-        let others = self.state.nodes.values().filter(|node| node.replica != self.replica);
+        let others = self.cluster_state.nodes.values().filter(|node| node.replica != self.local_replica_id);
         others.filter(must_contact).cloned().collect()
     }
 
@@ -150,13 +151,14 @@ impl Survivor {
     ///
     /// # Errors
     /// Returns the reason that the recovery is unsafe or unnecessary.
-    pub fn check(
+    pub fn check_can_recover(
         &self,
         responses: &BTreeMap<ReplicaId, RecoveryPeerStatus>,
         lost: &[String],
     ) -> Result<RecoveryLosses, RecoveryError> {
         let others = self.other_nodes();
-        let is_available = |replica: &ReplicaId| *replica == self.replica || responses.contains_key(replica);
+        let is_available =
+            |replica: &ReplicaId| *replica == self.local_replica_id || responses.contains_key(replica);
         // A joint configuration has two voter sets, and Raft needs a majority in both.
         let available_count =
             |voters: &BTreeSet<ReplicaId>| voters.iter().filter(|voter| is_available(voter)).count();
@@ -169,12 +171,14 @@ impl Survivor {
             });
         }
         let name = |replica: &ReplicaId| {
-            self.state.nodes.get(replica).map_or_else(String::new, |node| node.name.clone())
+            self.cluster_state.nodes.get(replica).map_or_else(String::new, |node| node.name.clone())
         };
-        if let Some((newer, _)) = responses.iter().find(|(_, responses)| responses.log_end > self.log_end()) {
-            return Err(RecoveryError::NewerElsewhere(name(newer)));
+        if let Some((newer_replica, _)) =
+            responses.iter().find(|(_, responses)| responses.log_end > self.log_end())
+        {
+            return Err(RecoveryError::NewerElsewhere(name(newer_replica)));
         }
-        let is_known = |name: &String| self.state.nodes.values().any(|node| node.name == *name);
+        let is_known = |name: &String| self.cluster_state.nodes.values().any(|node| node.name == *name);
         if let Some(unknown) = lost.iter().find(|lost| !is_known(lost)) {
             return Err(RecoveryError::Unknown(unknown.clone()));
         }
@@ -207,11 +211,11 @@ impl Survivor {
     #[must_use]
     pub fn losses(&self, names: &[String]) -> RecoveryLosses {
         let lost = self.replica_ids_by_name(names);
-        let layout = self.state.layout();
+        let layout = self.cluster_state.layout();
         let partitions = (0..=u16::MAX).map(Partition).zip(&layout.partitions);
         let lost_partitions = partitions
             .filter(|(_, regions)| regions.values().flatten().all(|replica| lost.contains(replica)));
-        let nodes = self.state.nodes.values().filter(|node| lost.contains(&node.replica));
+        let nodes = self.cluster_state.nodes.values().filter(|node| lost.contains(&node.replica));
         RecoveryLosses {
             nodes: nodes.map(|node| node.name.clone()).collect(),
             partitions: lost_partitions.map(|(partition, _)| partition).collect(),
@@ -234,15 +238,20 @@ impl Survivor {
         responses: &BTreeMap<ReplicaId, RecoveryPeerStatus>,
         lost: &[String],
     ) -> Result<RecoveryLosses, MembershipError> {
-        let losses = self.check(responses, lost)?;
-        let state = self.state.clone().recover_majority(self.replica, &self.replica_ids_by_name(lost))?;
-        let local_node =
-            state.nodes.get(&self.replica).ok_or(Refusal::UnknownReplica { replica: self.replica })?;
-        let id = raft_id(self.replica);
+        let losses = self.check_can_recover(responses, lost)?;
+        let state = self
+            .cluster_state
+            .clone()
+            .recover_majority(self.local_replica_id, &self.replica_ids_by_name(lost))?;
+        let local_node = state
+            .nodes
+            .get(&self.local_replica_id)
+            .ok_or(Refusal::UnknownReplica { replica: self.local_replica_id })?;
+        let id = to_raft_id(self.local_replica_id);
         // The new epoch is far beyond any term or index that the lost voters can reach, so their messages
         // always look stale. Other survivors replace their state with this one, as with any snapshot from a
         // newer leader.
-        let term = state.epoch.max(self.vote_term + 1);
+        let term = state.epoch.max(self.last_vote_term + 1);
         let last = LogId::new(CommittedLeaderId::new(term, id), state.epoch);
         let voters = openraft::Membership::new(
             vec![BTreeSet::from([id])],
@@ -259,19 +268,19 @@ impl Survivor {
         let write = move |store: &dyn Store| -> Result<(), StoreError> {
             let mut batch = Batch::default();
             for (key, _) in
-                store.scan(Tree::Raft, &RaftKey::Log(0).encode(), &RaftKey::log_end(), usize::MAX)?
+                store.scan(Tree::Raft, &RaftKey::Log(0).encode(), &RaftKey::log_upper_bound(), usize::MAX)?
             {
                 batch.remove(Tree::Raft, key);
             }
-            disk::put(&mut batch, RaftKey::Vote, &Vote::new(term, id))?;
-            disk::put(&mut batch, RaftKey::LastPurged, &last)?;
-            disk::put(&mut batch, RaftKey::StateMachine, &applied)?;
-            disk::put(&mut batch, RaftKey::Snapshot, &snapshot)?;
+            disk::put_raft_value(&mut batch, RaftKey::Vote, &Vote::new(term, id))?;
+            disk::put_raft_value(&mut batch, RaftKey::LastPurged, &last)?;
+            disk::put_raft_value(&mut batch, RaftKey::StateMachine, &applied)?;
+            disk::put_raft_value(&mut batch, RaftKey::Snapshot, &snapshot)?;
             // One atomic batch, so that a crash leaves either the old state or the new state.
             store.apply(batch)?;
             store.sync()
         };
-        disk.run(write).await?;
+        disk.run_on_store(write).await?;
         Ok(losses)
     }
 }
@@ -299,5 +308,17 @@ impl Survivor {
     #[doc(hidden)]
     pub fn given_up(&self, names: &[String]) -> RecoveryLosses {
         self.losses(names)
+    }
+}
+
+impl Survivor {
+    #[deprecated(note = "renamed to `check_can_recover`")]
+    #[doc(hidden)]
+    pub fn check(
+        &self,
+        responses: &BTreeMap<ReplicaId, RecoveryPeerStatus>,
+        lost: &[String],
+    ) -> Result<RecoveryLosses, RecoveryError> {
+        self.check_can_recover(responses, lost)
     }
 }

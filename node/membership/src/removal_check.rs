@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::core::MembershipCore;
-use super::start::announce_once;
+use super::start::announce_local_node_once;
 use super::{JoinCandidate, MembershipError, NodeState, RecoveryGeneration, Refusal, join};
 
 /// How often a node checks whether it was removed from the cluster without being notified, as a multiple of
 /// the maximum Raft election timeout.
-const ELECTION_TIMEOUTS_PER_CHECK: u32 = 4;
+const ELECTION_TIMEOUTS_PER_REMOVAL_CHECK: u32 = 4;
 
 impl MembershipCore {
     /// Records the current time as the last contact with a Raft leader.
@@ -32,7 +32,7 @@ impl MembershipCore {
     /// list is empty unless the cluster has recovered from a lost Raft majority, because only then can
     /// removed nodes be running as a separate cluster.
     fn removed_node_addresses(&self) -> Vec<String> {
-        let view = self.view.borrow();
+        let view = self.membership_watch.borrow();
         if RecoveryGeneration::of_epoch(view.epoch) == RecoveryGeneration::default() {
             return Vec::new();
         }
@@ -50,22 +50,24 @@ impl MembershipCore {
 
 /// Periodically asks other nodes whether this node was removed from the cluster, and stops the node if it
 /// was. Runs until then, or until the node shuts down.
-pub(super) async fn run(core: Arc<MembershipCore>, candidate: JoinCandidate) {
+pub(super) async fn run_removal_check(core: Arc<MembershipCore>, candidate: JoinCandidate) {
     let check_interval =
-        Duration::from_millis(core.config.election_timeout_ms_max) * ELECTION_TIMEOUTS_PER_CHECK;
+        Duration::from_millis(core.config.election_timeout_ms_max) * ELECTION_TIMEOUTS_PER_REMOVAL_CHECK;
     loop {
         tokio::time::sleep(check_interval).await;
         // A join request doubles as the check: it is idempotent for a member, and is rejected for a removed
         // node.
         let outcome = if core.raft.metrics().borrow().state.is_leader() {
-            join::try_join_once(&core.removed_node_addresses(), &candidate, &core.peers).await.map(drop)
+            join::try_join_once(&core.removed_node_addresses(), &candidate, &core.peer_clients)
+                .await
+                .map(drop)
         } else if core.has_recent_leader_contact(check_interval) {
             continue;
         } else {
-            announce_once(&core, &candidate).await.map(drop)
+            announce_local_node_once(&core, &candidate).await.map(drop)
         };
         if let Err(MembershipError::Refused(Refusal::Removed { replica })) = outcome {
-            core.fatal_error.send_replace(Some(MembershipError::Removed { replica }));
+            core.fatal_error_sender.send_replace(Some(MembershipError::Removed { replica }));
             return;
         }
     }

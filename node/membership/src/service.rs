@@ -57,17 +57,21 @@ impl MembershipService for MembershipRpc {
             store_id: encode_hex(&request.store_id),
             keeps_weight: request.keeps_weight,
         };
-        check_not_removed(&self.core.view.borrow(), &candidate.store_id, request.epoch)?;
+        check_joining_node_not_removed(
+            &self.core.membership_watch.borrow(),
+            &candidate.store_id,
+            request.epoch,
+        )?;
         self.check_cluster_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
-        zones::check_zone_support(&self.core.view.borrow().nodes, request.supports_zones)
-            .map_err(|it| rejection_status(&it))?;
+        zones::check_zone_support(&self.core.membership_watch.borrow().nodes, request.supports_zones)
+            .map_err(|it| refusal_to_status(&it))?;
         // Use half of the request timeout, so that the joining node still receives the response if the
         // cluster has no leader.
         let timeout = Duration::from_millis(self.core.config.call_timeout_ms / 2);
-        let joined = self.core.propose_within(timeout, &Change::Join(candidate)).await;
+        let joined = self.core.propose_with_retries(timeout, &Change::Join(candidate)).await;
         match joined.map_err(error_to_status)? {
             ChangeOutcome::Joined { replica } => self.build_join_response(replica).await,
-            ChangeOutcome::Refused(refusal) => Err(rejection_status(&refusal)),
+            ChangeOutcome::Refused(refusal) => Err(refusal_to_status(&refusal)),
             ChangeOutcome::Done => {
                 Err(Status::internal("the leader returned no result for the join request"))
             }
@@ -77,7 +81,7 @@ impl MembershipService for MembershipRpc {
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
         let (name, region) = authenticate_node(&request)?;
         self.check_cluster_id(&request.get_ref().cluster_id)?;
-        check_member(&self.core.view.borrow(), &name, &region)?;
+        check_caller_is_member(&self.core.membership_watch.borrow(), &name, &region)?;
         let change: Change = decode_payload(&request.get_ref().change)?;
         let outcome = self.core.propose_as_leader(&change).await.map_err(error_to_status)?;
         Ok(Response::new(ProposeResponse { outcome: encode_payload(&outcome)? }))
@@ -94,17 +98,17 @@ impl MembershipService for MembershipRpc {
         if replica_id == 0 {
             return Ok(Response::new(MeetResponse { key_fingerprint, ..MeetResponse::default() }));
         }
-        let caller = CallerIdentity { replica: parse_replica_id(replica_id)?, name, region };
+        let caller = CallerIdentity { claimed_replica_id: parse_replica_id(replica_id)?, name, region };
         self.check_not_duplicate_cluster(&caller)?;
         // A valid certificate is not enough to announce other nodes' addresses. A caller that is not a known
         // member may announce only its own address.
-        let is_member = is_member(&core.view.borrow(), &caller, epoch)?;
+        let is_member = is_known_member(&core.membership_watch.borrow(), &caller, epoch)?;
         let is_about_caller = |received: &Announcement| received.replica_id == replica_id;
         let received =
             received.into_iter().filter(|received| is_member || is_about_caller(received)).collect();
-        core.address_exchange.receive_announcements(caller.replica, received);
-        let announcements = encode_announcements(&core.address_exchange.book.borrow());
-        let replica_id = u32::from(core.replica.0);
+        core.address_exchange.receive_announcements(caller.claimed_replica_id, received);
+        let announcements = encode_announcements(&core.address_exchange.address_book.borrow());
+        let replica_id = u32::from(core.local_replica_id.0);
         Ok(Response::new(MeetResponse { replica_id, key_fingerprint, announcements }))
     }
 
@@ -119,7 +123,7 @@ impl MembershipService for MembershipRpc {
     }
 
     async fn vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
-        if self.core.is_abstaining() {
+        if self.core.is_abstaining_from_elections() {
             return Err(Status::unavailable(
                 "this node started from an old disk snapshot and does not vote yet",
             ));
@@ -152,17 +156,21 @@ impl MembershipRpc {
     {
         let (name, region) = authenticate_node(request)?;
         self.check_cluster_id(&request.get_ref().cluster_id)?;
-        let caller =
-            CallerIdentity { replica: parse_replica_id(request.get_ref().replica_id)?, name, region };
-        let is_known = is_member(&self.core.view.borrow(), &caller, request.get_ref().epoch)?;
-        self.check_recipient(request.get_ref().to_replica_id)?;
+        let caller = CallerIdentity {
+            claimed_replica_id: parse_replica_id(request.get_ref().replica_id)?,
+            name,
+            region,
+        };
+        let is_known =
+            is_known_member(&self.core.membership_watch.borrow(), &caller, request.get_ref().epoch)?;
+        self.check_recipient_replica_id(request.get_ref().to_replica_id)?;
         self.check_not_duplicate_cluster(&caller)?;
         if !is_known && !self.core.is_confirmed_member(&caller) {
             let message = format!(
                 "replica {} is unknown to this node, which is checking with other members",
-                caller.replica
+                caller.claimed_replica_id
             );
-            self.core.verify_in_background(caller);
+            self.core.verify_caller_in_background(caller);
             return Err(Status::unavailable(message));
         }
         let response = handle(decode_payload(&request.get_ref().payload)?).await;
@@ -184,8 +192,8 @@ impl MembershipRpc {
     /// A node that rejoins after losing its disk has its former name and address, but a new replica ID, log
     /// and vote. If it also responded under its former ID, its log would count twice toward a majority, and
     /// it could vote twice in one term.
-    fn check_recipient(&self, recipient: u32) -> Result<(), Status> {
-        let local_id = u32::from(self.core.replica.0);
+    fn check_recipient_replica_id(&self, recipient: u32) -> Result<(), Status> {
+        let local_id = u32::from(self.core.local_replica_id.0);
         if recipient == local_id {
             return Ok(());
         }
@@ -200,7 +208,7 @@ impl MembershipRpc {
         candidate: &JoinCandidate,
         candidate_key: Option<KeyFingerprint>,
     ) -> Result<(), Status> {
-        let view = self.core.view.borrow();
+        let view = self.core.membership_watch.borrow();
         let known = view.nodes.values().find(|node| node.store_id == candidate.store_id);
         let cluster = view.cluster_key().or(self.core.local_node.key_fingerprint);
         match (known, candidate_key, cluster) {
@@ -208,7 +216,7 @@ impl MembershipRpc {
             // address. Take the address from its join request, so that an old announcement does not override
             // it.
             (Some(known), None, _) => {
-                let book = &self.core.address_exchange.book;
+                let book = &self.core.address_exchange.address_book;
                 book.send_if_modified(|book| {
                     book.merge_unversioned_address(known.replica, &candidate.address)
                 });
@@ -217,7 +225,7 @@ impl MembershipRpc {
             (None, Some(node), Some(cluster)) if node != cluster => {
                 let refusal = Refusal::WrongClusterKey { node, cluster };
                 sojourn_base::warn!(name = candidate.name, region = candidate.region, %refusal, "rejected a node");
-                Err(rejection_status(&refusal))
+                Err(refusal_to_status(&refusal))
             }
             _ => Ok(()),
         }
@@ -233,29 +241,29 @@ impl MembershipRpc {
         let core = &self.core;
         // Read the committed state, because the view may not yet include a node that has just joined.
         let state = core.committed_state.borrow();
-        let is_alone = state.nodes.len() == 1 && state.nodes.contains_key(&core.replica);
-        if !is_alone || state.nodes.contains_key(&caller.replica) {
+        let is_alone = state.nodes.len() == 1 && state.nodes.contains_key(&core.local_replica_id);
+        if !is_alone || state.nodes.contains_key(&caller.claimed_replica_id) {
             return Ok(());
         }
         let name = core.local_node.name.clone();
         let cluster_id = core.local_node.cluster_id.clone();
         let error = MembershipError::FoundedTwice { name, cluster_id, member: caller.name.clone() };
         let status = Status::failed_precondition(error.to_string());
-        core.fatal_error.send_replace(Some(error));
+        core.fatal_error_sender.send_replace(Some(error));
         Err(status)
     }
 
     /// Builds the response to a successful join. First waits briefly for this node to apply the join, so that
     /// the cluster state in the response includes the new node.
     async fn build_join_response(&self, replica: ReplicaId) -> Result<Response<JoinResponse>, Status> {
-        let mut view = self.core.view.clone();
+        let mut view = self.core.membership_watch.clone();
         let timeout = Duration::from_millis(self.core.config.heartbeat_ms * 2);
         let applied = tokio::time::timeout(timeout, view.wait_for(|now| now.nodes.contains_key(&replica)));
         // A timeout is harmless, because the leader replicates the full state to the new node anyway.
         drop(applied.await);
         // The state omits any rebalancing in progress. That is safe, because the new node serves nothing
         // until a later state activates it.
-        let state = ClusterState::from_view(&self.core.view.borrow());
+        let state = ClusterState::from_view(&self.core.membership_watch.borrow());
         Ok(Response::new(JoinResponse { replica_id: u32::from(replica.0), state: encode_payload(&state)? }))
     }
 }
@@ -271,12 +279,12 @@ pub(super) fn authenticate_node<T>(request: &Request<T>) -> Result<(String, Stri
     }
 }
 
-fn check_member(view: &Membership, name: &str, region: &str) -> Result<(), Status> {
+fn check_caller_is_member(view: &Membership, name: &str, region: &str) -> Result<(), Status> {
     let mut matching = view.nodes.values().filter(|node| node.name == name && node.region == region);
     // Check only the newest node with this name, because a removed node's name can be reused.
     match matching.next_back() {
         Some(node) if node.state == NodeState::Removed => {
-            Err(rejection_status(&Refusal::Removed { replica: node.replica }))
+            Err(refusal_to_status(&Refusal::Removed { replica: node.replica }))
         }
         Some(_) => Ok(()),
         None => Err(Status::permission_denied("only cluster members may propose changes")),
@@ -285,11 +293,11 @@ fn check_member(view: &Membership, name: &str, region: &str) -> Result<(), Statu
 
 /// Rejects a join request that comes from the data directory of a removed node. Removal is permanent, so any
 /// member can reject such a request without asking the Raft leader.
-fn check_not_removed(view: &Membership, store_id: &str, epoch: u64) -> Result<(), Status> {
+fn check_joining_node_not_removed(view: &Membership, store_id: &str, epoch: u64) -> Result<(), Status> {
     let is_removed = |node: &&Node| node.state == NodeState::Removed && node.store_id == store_id;
     match view.nodes.values().find(is_removed) {
         Some(node) if !sojourn_model::injected_bug!(RemovedNodeIsLetIn) => {
-            Err(removed_status(view, node.replica, epoch))
+            Err(status_for_removed_caller(view, node.replica, epoch))
         }
         _ => Ok(()),
     }
@@ -300,13 +308,13 @@ fn check_not_removed(view: &Membership, store_id: &str, epoch: u64) -> Result<()
 /// `epoch` is the version of the caller's membership. If it shows that the caller has recovered from a lost
 /// Raft majority more recently than this node, the error is `UNAVAILABLE` instead. The caller's membership
 /// then takes precedence, and this node will learn of its own removal.
-fn removed_status(view: &Membership, replica: ReplicaId, epoch: u64) -> Status {
+fn status_for_removed_caller(view: &Membership, replica: ReplicaId, epoch: u64) -> Status {
     if RecoveryGeneration::of_epoch(epoch) > RecoveryGeneration::of_epoch(view.epoch) {
         return Status::unavailable(
             "the caller has been through a majority recovery that this node was not part of",
         );
     }
-    rejection_status(&Refusal::Removed { replica })
+    refusal_to_status(&Refusal::Removed { replica })
 }
 
 fn parse_replica_id(id: u32) -> Result<ReplicaId, Status> {
@@ -319,10 +327,10 @@ fn parse_replica_id(id: u32) -> Result<ReplicaId, Status> {
 ///
 /// # Errors
 /// Fails if the replica was removed, or if its name or region differs from the caller's certificate.
-fn is_member(view: &Membership, caller: &CallerIdentity, epoch: u64) -> Result<bool, Status> {
-    let Some(node) = view.nodes.get(&caller.replica) else { return Ok(false) };
+fn is_known_member(view: &Membership, caller: &CallerIdentity, epoch: u64) -> Result<bool, Status> {
+    let Some(node) = view.nodes.get(&caller.claimed_replica_id) else { return Ok(false) };
     if node.state == NodeState::Removed {
-        return Err(removed_status(view, caller.replica, epoch));
+        return Err(status_for_removed_caller(view, caller.claimed_replica_id, epoch));
     }
     if (&node.name, &node.region) != (&caller.name, &caller.region) {
         return Err(Status::permission_denied(
@@ -333,29 +341,29 @@ fn is_member(view: &Membership, caller: &CallerIdentity, epoch: u64) -> Result<b
 }
 
 fn decode_payload<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Status> {
-    disk::decode(bytes).map_err(|error| Status::invalid_argument(error.to_string()))
+    disk::decode_json(bytes).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 fn encode_payload(value: &impl Serialize) -> Result<Bytes, Status> {
-    disk::encode(value).map(Bytes::from).map_err(|error| Status::internal(error.to_string()))
+    disk::encode_json(value).map(Bytes::from).map_err(|error| Status::internal(error.to_string()))
 }
 
 /// Converts the rejection of a membership change to a gRPC status. The status details contain `refusal` as
 /// JSON, so that the calling node can recover the exact reason.
-pub(super) fn rejection_status(refusal: &Refusal) -> Status {
+pub(super) fn refusal_to_status(refusal: &Refusal) -> Status {
     let code = match refusal {
         Refusal::NotFounded => Code::Unavailable,
         Refusal::NameTaken { .. } | Refusal::DiskTaken { .. } => Code::AlreadyExists,
         Refusal::Invalid { .. } => Code::InvalidArgument,
         _ => Code::PermissionDenied,
     };
-    let details = disk::encode(refusal).unwrap_or_default();
+    let details = disk::encode_json(refusal).unwrap_or_default();
     Status::with_details(code, refusal.to_string(), details.into())
 }
 
 fn error_to_status(error: MembershipError) -> Status {
     match error {
-        MembershipError::Refused(refusal) => rejection_status(&refusal),
+        MembershipError::Refused(refusal) => refusal_to_status(&refusal),
         MembershipError::RefusedByPeer { .. } => Status::permission_denied(error.to_string()),
         _ => Status::unavailable(error.to_string()),
     }

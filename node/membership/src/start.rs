@@ -14,17 +14,17 @@ use sojourn_storage::store::Store;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::addresses::{AddressExchange, SavedContacts};
-use super::bootstrap::{Enrollment, obtain_replica_id};
+use super::addresses::{AddressExchange, SavedPeerAddresses};
+use super::bootstrap::{EnrollmentContext, obtain_replica_id};
 use super::core::{Backoff, MembershipCore};
 use super::disk::Disk;
 use super::error::ensure_not_removed;
 use super::identity::DiskIdentity;
-use super::log_store::LogStore;
+use super::log_store::RaftLogStore;
 use super::network::RaftClientFactory;
-use super::peers::{PeerClients, is_transient};
-use super::publish::{ViewPublisher, initial_view};
-use super::raft_types::{Raft, RaftPeer, raft_id};
+use super::peers::{PeerClients, is_transient_error};
+use super::publish::{MembershipPublisher, build_initial_membership};
+use super::raft_types::{Raft, RaftPeer, to_raft_id};
 use super::state_machine::StateMachine;
 use super::{
     Change, ChangeOutcome, ClusterState, JoinCandidate, LocalNode, MembershipConfig, MembershipError,
@@ -36,30 +36,30 @@ pub(super) const BOOTSTRAP_REPLICA_ID: ReplicaId = ReplicaId(1);
 
 /// How long a node waits for its availability zone to appear in the committed membership, before it submits
 /// the zone again.
-const ZONE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const ZONE_ANNOUNCEMENT_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(super) async fn start(
+pub(super) async fn start_membership_service(
     local_node: LocalNode,
     config: MembershipConfig,
     store: Arc<dyn Store>,
     env: Environment,
-    channels: Arc<dyn PeerChannels>,
+    grpc_channels: Arc<dyn PeerChannels>,
     startup_service: &StartupService,
 ) -> Result<MembershipHandle, MembershipError> {
     local_node.validate()?;
     config.validate()?;
     let disk = Disk::new(store, env.spawn.clone());
     let mut identity = DiskIdentity::load(&disk, &local_node, &env.rng).await?;
-    let mut contacts = SavedContacts::load(&disk).await?;
-    channels.recall(&contacts.resolved);
-    let candidate = identity.candidate(&local_node);
-    let peers = PeerClients {
-        channels,
+    let mut contacts = SavedPeerAddresses::load(&disk).await?;
+    grpc_channels.recall(&contacts.resolved);
+    let join_candidate = identity.candidate(&local_node);
+    let peer_clients = PeerClients {
+        grpc_channels,
         cluster_id: local_node.cluster_id.clone(),
         key_fingerprint: local_node.key_fingerprint,
         message_bytes_max: config.message_bytes_max,
         request_timeout: Duration::from_millis(config.call_timeout_ms),
-        view: None,
+        membership_watch: None,
     };
     let is_restart = identity.replica.is_some();
     let (state_machine, committed_state) = StateMachine::open(disk.clone()).await?;
@@ -67,20 +67,20 @@ pub(super) async fn start(
     // gets the same ID.
     let must_rejoin =
         committed_state.borrow().nodes.is_empty() && identity.replica != Some(BOOTSTRAP_REPLICA_ID);
-    let (replica, seed_state) = match identity.replica.filter(|_| !must_rejoin) {
-        Some(replica) => (replica, ClusterState::default()),
+    let (local_replica_id, state_from_join_response) = match identity.replica.filter(|_| !must_rejoin) {
+        Some(local_replica_id) => (local_replica_id, ClusterState::default()),
         None => {
             let local_node = &local_node;
-            let candidate = &candidate;
-            let peers = &peers;
+            let join_candidate = &join_candidate;
+            let peer_clients = &peer_clients;
             let config = &config;
             let env = &env;
             let disk = &disk;
             let has_joined_before = is_restart;
-            let enrollment = Enrollment {
+            let enrollment = EnrollmentContext {
                 local_node,
-                candidate,
-                peers,
+                join_candidate,
+                peer_clients,
                 config,
                 env,
                 disk,
@@ -94,24 +94,24 @@ pub(super) async fn start(
     };
     // Save after a restart too, because a disk from an earlier release has no key fingerprint. The configured
     // key is known to be correct, since the membership state was just read with it.
-    identity.save_replica_id(&disk, replica).await?;
-    contacts = SavedContacts { cluster_exists: true, callers: BTreeSet::new(), ..contacts };
-    contacts.book.announce(replica, &local_node.advertise, local_node.key_fingerprint);
+    identity.save_replica_id(&disk, local_replica_id).await?;
+    contacts = SavedPeerAddresses { cluster_exists: true, callers: BTreeSet::new(), ..contacts };
+    contacts.book.announce(local_replica_id, &local_node.advertise, local_node.key_fingerprint);
     // Save before any peer receives the announcement, so that the next start always uses a higher version
     // number.
     contacts.save(&disk).await?;
     let address_exchange = AddressExchange::new(disk.clone(), contacts);
-    start_raft_and_tasks(StartupContext {
+    start_raft_and_tasks(RaftStartupContext {
         local_node,
         config,
         env,
         disk,
-        peers,
+        peer_clients,
         address_exchange,
-        replica,
+        local_replica_id,
         is_restart,
-        seed_state,
-        candidate,
+        state_from_join_response,
+        join_candidate,
         state_machine,
         committed_state,
     })
@@ -119,116 +119,136 @@ pub(super) async fn start(
 }
 
 /// Everything that is needed to start Raft, once the node has a replica ID.
-struct StartupContext {
+struct RaftStartupContext {
     local_node: LocalNode,
     config: MembershipConfig,
     env: Environment,
     disk: Disk,
-    peers: PeerClients,
+    peer_clients: PeerClients,
     address_exchange: AddressExchange,
-    replica: ReplicaId,
+    local_replica_id: ReplicaId,
     /// Whether this node had already joined the cluster before this start, so that its disk contained a
     /// replica ID.
     is_restart: bool,
     /// The cluster state that a seed node sent when it admitted this node. It is empty if this node resumed
     /// from disk or bootstrapped the cluster.
-    seed_state: ClusterState,
-    candidate: JoinCandidate,
+    state_from_join_response: ClusterState,
+    join_candidate: JoinCandidate,
     state_machine: StateMachine,
     committed_state: watch::Receiver<Arc<ClusterState>>,
 }
 
-async fn start_raft_and_tasks(setup: StartupContext) -> Result<MembershipHandle, MembershipError> {
-    let StartupContext {
+async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHandle, MembershipError> {
+    let RaftStartupContext {
         local_node,
         config,
         env,
         disk,
-        peers,
+        peer_clients,
         address_exchange,
-        replica,
+        local_replica_id,
         is_restart,
-        seed_state,
-        candidate,
+        state_from_join_response,
+        join_candidate,
         state_machine,
         committed_state,
     } = setup;
     let stored_state = committed_state.borrow().clone();
-    if let Some(this_node) = stored_state.nodes.get(&replica) {
-        ensure_not_removed(replica, this_node.state)?;
+    if let Some(this_node) = stored_state.nodes.get(&local_replica_id) {
+        ensure_not_removed(local_replica_id, this_node.state)?;
     }
-    let initial_state =
-        if seed_state.epoch > stored_state.epoch { seed_state } else { (*stored_state).clone() };
-    let (view_sender, view) =
-        watch::channel(Arc::new(initial_view(&initial_state, &address_exchange.book.borrow())));
-    let (fatal_error, fatal_error_watch) = watch::channel(None);
-    let fatal_error = Arc::new(fatal_error);
-    let peers = PeerClients { view: Some(view.clone()), ..peers };
+    let initial_state = if state_from_join_response.epoch > stored_state.epoch {
+        state_from_join_response
+    } else {
+        (*stored_state).clone()
+    };
+    let (view_sender, membership_watch) = watch::channel(Arc::new(build_initial_membership(
+        &initial_state,
+        &address_exchange.address_book.borrow(),
+    )));
+    let (fatal_error_sender, fatal_error_watch) = watch::channel(None);
+    let fatal_error_sender = Arc::new(fatal_error_sender);
+    let peer_clients = PeerClients { membership_watch: Some(membership_watch.clone()), ..peer_clients };
     let network = RaftClientFactory {
-        peers: peers.clone(),
-        view: view.clone(),
-        replica,
+        peer_clients: peer_clients.clone(),
+        membership_watch: membership_watch.clone(),
+        local_replica_id,
         advertised_address: local_node.advertise.clone(),
         retry_delay: Duration::from_millis(config.heartbeat_ms),
-        fatal_error: fatal_error.clone(),
+        fatal_error_sender: fatal_error_sender.clone(),
     };
-    let raft_config = Arc::new(raft_config(&local_node, &config, &env));
-    let log = LogStore::new(disk.clone());
-    let raft = Raft::new(raft_id(replica), raft_config, network, log.clone(), state_machine).await;
+    let raft_config = Arc::new(build_raft_config(&local_node, &config, &env));
+    let log_store = RaftLogStore::new(disk.clone());
+    let raft =
+        Raft::new(to_raft_id(local_replica_id), raft_config, network, log_store.clone(), state_machine).await;
     let raft = raft.map_err(|fatal| MembershipError::Stopped { detail: fatal.to_string() })?;
-    let publisher = ViewPublisher {
-        replica,
-        key_file: local_node.key_file.clone(),
+    let publisher = MembershipPublisher {
+        local_replica_id,
+        cluster_key_path: local_node.key_file.clone(),
         committed_state: committed_state.clone(),
-        metrics: raft.metrics(),
-        address_book: address_exchange.book.subscribe(),
-        view: view_sender,
-        fatal_error: fatal_error.clone(),
+        raft_metrics: raft.metrics(),
+        address_book: address_exchange.address_book.subscribe(),
+        membership_sender: view_sender,
+        fatal_error_sender: fatal_error_sender.clone(),
     };
-    let (peer_verifier, last_leader_contact_at, abstains_until) = Default::default();
+    let (peer_verifier, last_leader_contact_at, election_abstention_ends_at) = Default::default();
     let core = Arc::new(MembershipCore {
         raft,
-        replica,
+        local_replica_id,
         local_node,
         config,
-        peers,
+        peer_clients,
         address_exchange,
-        view,
+        membership_watch,
         committed_state,
-        fatal_error,
+        fatal_error_sender,
         env,
         disk: disk.clone(),
-        log,
+        log_store,
         peer_verifier,
         last_leader_contact_at,
-        abstains_until,
+        election_abstention_ends_at,
     });
     // Count the start as contact with a leader, so that the removal check measures from now.
     core.record_leader_contact();
-    let members = MembershipHandle {
+    let handle = MembershipHandle {
         core: core.clone(),
-        fatal_error: fatal_error_watch,
+        fatal_error_receiver: fatal_error_watch,
         shutdown_token: CancellationToken::new(),
     };
-    members.spawn("membership publisher", publisher.run());
-    members.spawn("membership reconciler", reconcile::run(core.clone(), candidate.clone()));
-    members.spawn("membership elections", election_backoff::run(core.clone()));
-    members.spawn("membership silence", removal_check::run(core.clone(), candidate.clone()));
-    if replica == BOOTSTRAP_REPLICA_ID && stored_state.nodes.is_empty() {
+    handle.spawn_background_task("membership publisher", publisher.run());
+    handle.spawn_background_task(
+        "membership reconciler",
+        reconcile::run_reconciler(core.clone(), join_candidate.clone()),
+    );
+    handle
+        .spawn_background_task("membership elections", election_backoff::run_election_backoff(core.clone()));
+    handle.spawn_background_task(
+        "membership silence",
+        removal_check::run_removal_check(core.clone(), join_candidate.clone()),
+    );
+    if local_replica_id == BOOTSTRAP_REPLICA_ID && stored_state.nodes.is_empty() {
         bootstrap_cluster(&core).await?;
     }
-    members.spawn("membership meeting", core.clone().run_address_exchange());
+    handle.spawn_background_task("membership meeting", core.clone().run_address_exchange());
     // After a restart, the address or weight may have changed. A new node announces itself only if it has a
     // zone, because the leader may have dropped the zone from its join request.
-    if is_restart || !candidate.zone.is_empty() {
-        members.spawn("membership announcement", announce_until_committed(core, candidate, disk));
+    if is_restart || !join_candidate.zone.is_empty() {
+        handle.spawn_background_task(
+            "membership announcement",
+            announce_until_committed(core, join_candidate, disk),
+        );
     }
-    Ok(members)
+    Ok(handle)
 }
 
 impl MembershipHandle {
     /// Spawns a background task that is canceled when the membership shuts down.
-    pub(super) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+    pub(super) fn spawn_background_task(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
         let stopped = self.shutdown_token.clone().cancelled_owned();
         self.core.env.spawn.spawn(
             name,
@@ -247,7 +267,7 @@ impl MembershipHandle {
 /// openraft would pick one random election timeout for the life of the process. This function picks that
 /// timeout with the node's own random number generator instead, so that simulated runs are reproducible. The
 /// `election_backoff` module adds a different random delay to each election.
-fn raft_config(local: &LocalNode, config: &MembershipConfig, env: &Environment) -> openraft::Config {
+fn build_raft_config(local: &LocalNode, config: &MembershipConfig, env: &Environment) -> openraft::Config {
     let range = config.election_timeout_ms_min..config.election_timeout_ms_max;
     let total_timeout_ms = env.rng.with(|rng| rng.random_range(range));
     // A follower waits for the leader's lease and then for the election timeout. openraft makes both equally
@@ -280,14 +300,14 @@ async fn bootstrap_cluster(core: &MembershipCore) -> Result<(), MembershipError>
         name: core.local_node.name.clone(),
         region: core.local_node.region.clone(),
     };
-    let members = std::collections::BTreeMap::from([(raft_id(core.replica), peer)]);
+    let members = std::collections::BTreeMap::from([(to_raft_id(core.local_replica_id), peer)]);
     match core.raft.initialize(members).await {
         // `NotAllowed` means that an earlier start already initialized Raft.
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
         Err(error) => return Err(stopped(error.to_string())),
     }
     let timeout_ms = core.config.join_timeout_ms;
-    let mut view = core.view.clone();
+    let mut view = core.membership_watch.clone();
     let bootstrapped = view.wait_for(|view| view.nodes.contains_key(&BOOTSTRAP_REPLICA_ID));
     match tokio::time::timeout(Duration::from_millis(timeout_ms), bootstrapped).await {
         Ok(Ok(_)) => Ok(()),
@@ -304,7 +324,7 @@ async fn bootstrap_cluster(core: &MembershipCore) -> Result<(), MembershipError>
 async fn announce_until_committed(core: Arc<MembershipCore>, mut candidate: JoinCandidate, disk: Disk) {
     let mut backoff = Backoff::new(&core.config);
     loop {
-        let outcome = announce_once(&core, &candidate).await;
+        let outcome = announce_local_node_once(&core, &candidate).await;
         match outcome {
             Ok(_) => {
                 if let Err(error) = DiskIdentity::save_announced_weight(&disk, &core.local_node).await {
@@ -318,15 +338,15 @@ async fn announce_until_committed(core: Arc<MembershipCore>, mut candidate: Join
                 }
             }
             Err(MembershipError::Refused(Refusal::Removed { replica })) => {
-                core.fatal_error.send_replace(Some(MembershipError::Removed { replica }));
+                core.fatal_error_sender.send_replace(Some(MembershipError::Removed { replica }));
                 return;
             }
-            Err(error) if is_transient(&error) => {
+            Err(error) if is_transient_error(&error) => {
                 sojourn_base::info!(%error, "cannot announce this node to the cluster yet; retrying")
             }
             Err(error) => {
                 sojourn_base::error!(%error, "the cluster rejected this node");
-                core.fatal_error.send_replace(Some(error));
+                core.fatal_error_sender.send_replace(Some(error));
                 return;
             }
         }
@@ -338,10 +358,11 @@ async fn announce_until_committed(core: Arc<MembershipCore>, mut candidate: Join
 /// committed membership, and returns whether it did. The leader omits the zone as long as any member runs a
 /// release without zone support.
 async fn wait_for_zone_commit(core: &MembershipCore) -> bool {
-    let mut view = core.view.clone();
-    let committed = view
-        .wait_for(|view| view.nodes.get(&core.replica).is_some_and(|node| node.zone == core.local_node.zone));
-    let is_committed = tokio::time::timeout(ZONE_RETRY_INTERVAL, committed).await.is_ok();
+    let mut view = core.membership_watch.clone();
+    let committed = view.wait_for(|view| {
+        view.nodes.get(&core.local_replica_id).is_some_and(|node| node.zone == core.local_node.zone)
+    });
+    let is_committed = tokio::time::timeout(ZONE_ANNOUNCEMENT_RETRY_INTERVAL, committed).await.is_ok();
     if !is_committed {
         sojourn_base::info!("node.zone takes effect once all nodes run a release that supports zones");
     }
@@ -350,26 +371,30 @@ async fn wait_for_zone_commit(core: &MembershipCore) -> bool {
 
 /// Submits this node's current address, weight and availability zone to the cluster, by sending its join
 /// request again. Tries the Raft leader first, and then the other known nodes.
-pub(super) async fn announce_once(
+pub(super) async fn announce_local_node_once(
     core: &MembershipCore,
     candidate: &JoinCandidate,
 ) -> Result<ReplicaId, MembershipError> {
     // Use a shorter timeout than `propose_timeout_ms`, because a removed node never finds a leader.
     let timeout = Duration::from_millis(core.config.call_timeout_ms);
-    match core.propose_within(timeout, &Change::Join(candidate.clone())).await {
+    match core.propose_with_retries(timeout, &Change::Join(candidate.clone())).await {
         Ok(ChangeOutcome::Refused(refusal)) => Err(refusal.into()),
-        Ok(_) => Ok(core.replica),
+        Ok(_) => Ok(core.local_replica_id),
         // This node cannot reach a leader, but other nodes may be able to.
-        Err(error) if is_transient(&error) => {
+        Err(error) if is_transient_error(&error) => {
             let mut addresses: Vec<String> = core.local_node.other_seeds().cloned().collect();
-            let nodes = core.view.borrow().nodes.clone();
+            let nodes = core.membership_watch.borrow().nodes.clone();
             addresses.extend(
-                nodes.into_values().filter(|node| node.replica != core.replica).map(|node| node.address),
+                nodes
+                    .into_values()
+                    .filter(|node| node.replica != core.local_replica_id)
+                    .map(|node| node.address),
             );
-            let (replica, peer_state) = join::try_join_once(&addresses, candidate, &core.peers).await?;
+            let (replica, peer_state) =
+                join::try_join_once(&addresses, candidate, &core.peer_clients).await?;
             // The leader may have joined while this node was down. Confirming the peer's members lets this
             // node accept that leader's Raft requests.
-            core.confirm_members(&peer_state.nodes);
+            core.record_confirmed_members(&peer_state.nodes);
             Ok(replica)
         }
         Err(error) => Err(error),

@@ -38,43 +38,46 @@ pub(super) struct StoredSnapshot {
 ///
 /// Raft can build a local snapshot while it installs a newer one from the leader. The older snapshot must not
 /// overwrite the newer one, because the log entries between them have been deleted.
-type NewestSnapshotId = Arc<Mutex<Option<LogId>>>;
+type NewestSnapshotLogId = Arc<Mutex<Option<LogId>>>;
 
 pub(super) struct StateMachine {
     disk: Disk,
-    newest_snapshot_id: NewestSnapshotId,
-    applied: AppliedState,
-    state_sender: watch::Sender<Arc<ClusterState>>,
+    newest_snapshot_log_id: NewestSnapshotLogId,
+    applied_state: AppliedState,
+    cluster_state_sender: watch::Sender<Arc<ClusterState>>,
 }
 
 /// Builds a Raft snapshot from a copy of the state machine's state, which was taken when the builder was
 /// created.
 pub(super) struct SnapshotBuilder {
     disk: Disk,
-    newest_snapshot_id: NewestSnapshotId,
-    applied: AppliedState,
+    newest_snapshot_log_id: NewestSnapshotLogId,
+    applied_state: AppliedState,
 }
 
 impl StateMachine {
     /// Loads the Raft state machine from disk. Also returns a watch receiver that provides the cluster state
     /// after each applied change.
     pub(super) async fn open(disk: Disk) -> Result<(Self, watch::Receiver<Arc<ClusterState>>), StoreError> {
-        let applied: AppliedState = disk.read(RaftKey::StateMachine).await?.unwrap_or_default();
-        let stored: Option<StoredSnapshot> = disk.read(RaftKey::Snapshot).await?;
-        let newest_snapshot_id = Arc::new(Mutex::new(stored.and_then(|stored| stored.meta.last_log_id)));
-        let (state_sender, watch) = watch::channel(Arc::new(applied.state.clone()));
-        Ok((Self { disk, newest_snapshot_id, applied, state_sender }, watch))
+        let applied_state: AppliedState =
+            disk.read_raft_value(RaftKey::StateMachine).await?.unwrap_or_default();
+        let stored: Option<StoredSnapshot> = disk.read_raft_value(RaftKey::Snapshot).await?;
+        let newest_snapshot_log_id = Arc::new(Mutex::new(stored.and_then(|stored| stored.meta.last_log_id)));
+        let (cluster_state_sender, watch) = watch::channel(Arc::new(applied_state.state.clone()));
+        Ok((Self { disk, newest_snapshot_log_id, applied_state, cluster_state_sender }, watch))
     }
 
-    async fn persist(&self, snapshot: Option<&StoredSnapshot>) -> Result<(), StoreError> {
+    async fn persist_and_publish_state(&self, snapshot: Option<&StoredSnapshot>) -> Result<(), StoreError> {
         let mut batch = Batch::default();
-        disk::put(&mut batch, RaftKey::StateMachine, &self.applied)?;
+        disk::put_raft_value(&mut batch, RaftKey::StateMachine, &self.applied_state)?;
         match snapshot {
-            Some(snapshot) => write_snapshot(&self.disk, &self.newest_snapshot_id, batch, snapshot).await?,
-            None => self.disk.write(batch).await?,
+            Some(snapshot) => {
+                write_snapshot(&self.disk, &self.newest_snapshot_log_id, batch, snapshot).await?
+            }
+            None => self.disk.write_and_sync(batch).await?,
         }
         // Publish only after the sync, so that no task acts on a state that a crash could undo.
-        self.state_sender.send_replace(Arc::new(self.applied.state.clone()));
+        self.cluster_state_sender.send_replace(Arc::new(self.applied_state.state.clone()));
         Ok(())
     }
 }
@@ -82,11 +85,11 @@ impl StateMachine {
 /// Atomically writes `snapshot` together with `batch`. Writes nothing if a newer snapshot is already on disk.
 async fn write_snapshot(
     disk: &Disk,
-    newest_snapshot_id: &NewestSnapshotId,
+    newest_snapshot_id: &NewestSnapshotLogId,
     mut batch: Batch,
     snapshot: &StoredSnapshot,
 ) -> Result<(), StoreError> {
-    disk::put(&mut batch, RaftKey::Snapshot, snapshot)?;
+    disk::put_raft_value(&mut batch, RaftKey::Snapshot, snapshot)?;
     let newest_snapshot_id = newest_snapshot_id.clone();
     let last = snapshot.meta.last_log_id;
     let write = move |store: &dyn Store| {
@@ -99,11 +102,11 @@ async fn write_snapshot(
         *newest_snapshot_id = last;
         Ok(())
     };
-    disk.run(write).await
+    disk.run_on_store(write).await
 }
 
 impl AppliedState {
-    pub(super) fn apply(&mut self, entry: Entry) -> ChangeOutcome {
+    pub(super) fn apply_log_entry(&mut self, entry: Entry) -> ChangeOutcome {
         self.last = Some(entry.log_id);
         let outcome = match entry.payload {
             EntryPayload::Blank => ChangeOutcome::Done,
@@ -126,7 +129,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
-        Ok((self.applied.last, self.applied.membership.clone()))
+        Ok((self.applied_state.last, self.applied_state.membership.clone()))
     }
 
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<ChangeOutcome>, StorageError>
@@ -134,16 +137,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let outcomes = entries.into_iter().map(|entry| self.applied.apply(entry)).collect();
+        let outcomes = entries.into_iter().map(|entry| self.applied_state.apply_log_entry(entry)).collect();
         let to_storage_error = |error| StorageIoError::write_state_machine(AnyError::new(&error));
-        self.persist(None).await.map_err(to_storage_error)?;
+        self.persist_and_publish_state(None).await.map_err(to_storage_error)?;
         Ok(outcomes)
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let disk = self.disk.clone();
-        let newest_snapshot_id = self.newest_snapshot_id.clone();
-        SnapshotBuilder { disk, newest_snapshot_id, applied: self.applied.clone() }
+        let newest_snapshot_log_id = self.newest_snapshot_log_id.clone();
+        SnapshotBuilder { disk, newest_snapshot_log_id, applied_state: self.applied_state.clone() }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
@@ -157,20 +160,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> Result<(), StorageError> {
         let to_storage_error =
             |error| StorageIoError::write_snapshot(Some(meta.signature()), AnyError::new(&error));
-        let state: ClusterState = disk::decode(snapshot.get_ref()).map_err(to_storage_error)?;
+        let state: ClusterState = disk::decode_json(snapshot.get_ref()).map_err(to_storage_error)?;
         let stored = StoredSnapshot { meta: meta.clone(), state: state.clone() };
-        self.applied =
+        self.applied_state =
             AppliedState { last: meta.last_log_id, membership: meta.last_membership.clone(), state };
-        self.persist(Some(&stored)).await.map_err(to_storage_error)?;
+        self.persist_and_publish_state(Some(&stored)).await.map_err(to_storage_error)?;
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
         let to_storage_error = |error: StoreError| StorageIoError::read_snapshot(None, AnyError::new(&error));
         let stored: Option<StoredSnapshot> =
-            self.disk.read(RaftKey::Snapshot).await.map_err(to_storage_error)?;
+            self.disk.read_raft_value(RaftKey::Snapshot).await.map_err(to_storage_error)?;
         let to_snapshot = |stored: StoredSnapshot| {
-            let bytes = disk::encode(&stored.state)?;
+            let bytes = disk::encode_json(&stored.state)?;
             Ok(Snapshot { meta: stored.meta, snapshot: Box::new(Cursor::new(bytes)) })
         };
         Ok(stored.map(to_snapshot).transpose().map_err(to_storage_error)?)
@@ -181,15 +184,15 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
         let to_storage_error =
             |error: StoreError| StorageIoError::write_snapshot(None, AnyError::new(&error));
-        let snapshot_id = self.applied.last.map_or_else(|| "empty".to_owned(), |last| last.to_string());
+        let snapshot_id = self.applied_state.last.map_or_else(|| "empty".to_owned(), |last| last.to_string());
         let meta = SnapshotMeta {
-            last_log_id: self.applied.last,
-            last_membership: self.applied.membership.clone(),
+            last_log_id: self.applied_state.last,
+            last_membership: self.applied_state.membership.clone(),
             snapshot_id,
         };
-        let bytes = disk::encode(&self.applied.state).map_err(to_storage_error)?;
-        let stored = StoredSnapshot { meta: meta.clone(), state: self.applied.state.clone() };
-        write_snapshot(&self.disk, &self.newest_snapshot_id, Batch::default(), &stored)
+        let bytes = disk::encode_json(&self.applied_state.state).map_err(to_storage_error)?;
+        let stored = StoredSnapshot { meta: meta.clone(), state: self.applied_state.state.clone() };
+        write_snapshot(&self.disk, &self.newest_snapshot_log_id, Batch::default(), &stored)
             .await
             .map_err(to_storage_error)?;
         Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) })
@@ -213,11 +216,11 @@ mod tests {
         let store: Arc<dyn Store> = Arc::new(SimDisk::default().open());
         let disk = || Disk::new(store.clone(), Environment::real().spawn);
         let (mut machine, _states) = StateMachine::open(disk()).await.unwrap();
-        machine.applied.last = Some(log_id(3));
+        machine.applied_state.last = Some(log_id(3));
         let mut stale_builder = machine.get_snapshot_builder().await;
         let last_log_id = Some(log_id(9));
         let meta = SnapshotMeta { last_log_id, snapshot_id: "9".into(), ..SnapshotMeta::default() };
-        let state = disk::encode(&ClusterState::default()).unwrap();
+        let state = disk::encode_json(&ClusterState::default()).unwrap();
         machine.install_snapshot(&meta, Box::new(Cursor::new(state))).await.unwrap();
         stale_builder.build_snapshot().await.unwrap();
         let current = machine.get_current_snapshot().await.unwrap().unwrap();

@@ -15,14 +15,14 @@ use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::cluster::v1::{self as pb, ListMembersRequest};
 
 use super::core::MembershipCore;
-use super::peers::with_timeout;
+use super::peers::await_response_with_timeout;
 use super::raft_types::RaftPeer;
 use super::{Node, NodeState};
 
 /// The replica ID that a calling node claims, with the name and region from its certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CallerIdentity {
-    pub(super) replica: ReplicaId,
+    pub(super) claimed_replica_id: ReplicaId,
     pub(super) name: String,
     pub(super) region: String,
 }
@@ -30,7 +30,7 @@ pub(super) struct CallerIdentity {
 /// Tracks the peers that this node's own Raft log does not list yet, but that another member has confirmed as
 /// members. This node accepts Raft requests from them.
 #[derive(Debug, Default)]
-pub(super) struct PeerVerifier {
+pub(super) struct UnknownPeerVerifier {
     confirmed_peers: Mutex<BTreeSet<CallerIdentity>>,
     /// Whether a background task is asking other members about an unknown peer. At most one such task runs at
     /// a time, no matter how many requests unknown peers send.
@@ -45,10 +45,10 @@ impl MembershipCore {
 
     /// Records the nodes in `nodes`, a list that another member has sent, as confirmed members. This node
     /// then accepts their Raft requests even before its own log lists them. Removed nodes are skipped.
-    pub(super) fn confirm_members(&self, nodes: &BTreeMap<ReplicaId, Node>) {
+    pub(super) fn record_confirmed_members(&self, nodes: &BTreeMap<ReplicaId, Node>) {
         let members = nodes.values().filter(|node| node.state != NodeState::Removed);
         let callers = members.map(|node| CallerIdentity {
-            replica: node.replica,
+            claimed_replica_id: node.replica,
             name: node.name.clone(),
             region: node.region.clone(),
         });
@@ -57,7 +57,7 @@ impl MembershipCore {
 
     /// Starts a background task that asks other members whether `caller` belongs to the cluster. Does nothing
     /// if such a task is already running.
-    pub(super) fn verify_in_background(self: &Arc<Self>, caller: CallerIdentity) {
+    pub(super) fn verify_caller_in_background(self: &Arc<Self>, caller: CallerIdentity) {
         if self.peer_verifier.is_verifying.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -65,7 +65,7 @@ impl MembershipCore {
         let verification = async move {
             if core.is_listed_by_other_member(&caller).await {
                 sojourn_base::info!(
-                    replica = %caller.replica,
+                    replica = %caller.claimed_replica_id,
                     name = caller.name,
                     "another member confirmed that an unknown node belongs to the cluster"
                 );
@@ -78,18 +78,23 @@ impl MembershipCore {
 
     /// Queries the known members, and returns whether any of them lists `caller` as a member.
     async fn is_listed_by_other_member(&self, caller: &CallerIdentity) -> bool {
-        let known = self.view.borrow().nodes.clone();
+        let known = self.membership_watch.borrow().nodes.clone();
         // Skip members that have the caller's name, so that a caller cannot vouch for itself.
         let should_query = |node: &&Node| {
-            node.state != NodeState::Removed && node.replica != self.replica && node.name != caller.name
+            node.state != NodeState::Removed
+                && node.replica != self.local_replica_id
+                && node.name != caller.name
         };
         for node in known.values().filter(should_query) {
             let peer = RaftPeer::from_node(node);
-            let channel = self.peers.channels.channel(&peer.address, peer.expected_identity());
-            let mut client =
-                ClusterServiceClient::new(channel).max_decoding_message_size(self.peers.message_bytes_max);
-            let response =
-                with_timeout(self.peers.request_timeout, client.list_members(ListMembersRequest {})).await;
+            let channel = self.peer_clients.grpc_channels.channel(&peer.address, peer.expected_identity());
+            let mut client = ClusterServiceClient::new(channel)
+                .max_decoding_message_size(self.peer_clients.message_bytes_max);
+            let response = await_response_with_timeout(
+                self.peer_clients.request_timeout,
+                client.list_members(ListMembersRequest {}),
+            )
+            .await;
             if response
                 .is_ok_and(|listing| listing.members.iter().any(|member| caller.matches_member(member)))
             {
@@ -108,6 +113,6 @@ impl CallerIdentity {
         );
         is_member
             && (member.replica_id, &member.name, &member.region)
-                == (u32::from(self.replica.0), &self.name, &self.region)
+                == (u32::from(self.claimed_replica_id.0), &self.name, &self.region)
     }
 }

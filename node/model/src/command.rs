@@ -53,11 +53,11 @@ impl Command {
 
     /// Returns the attributes, counters and sets that this command reads or writes, or `None` if it needs the
     /// whole session.
-    pub fn accessed_parts(&self) -> Option<EntrySelection<'_>> {
+    pub fn accessed_entries(&self) -> Option<EntrySelection<'_>> {
         match self {
             Self::Touch => Some(EntrySelection::default()),
-            Self::Update(update) => update.changes.accessed_parts(&update.expected),
-            Self::Key(KeyWrite { action: KeyAction::Change, changes, .. }) => changes.accessed_parts(&[]),
+            Self::Update(update) => update.changes.accessed_entries(&update.expected),
+            Self::Key(KeyWrite { action: KeyAction::Update, changes, .. }) => changes.accessed_entries(&[]),
             _ => None,
         }
     }
@@ -66,21 +66,21 @@ impl Command {
 impl Changes {
     /// Returns the attributes, counters and sets that these changes and the preconditions in `expected`
     /// access. Returns `None` if the changes replace the login, which requires the whole session.
-    fn accessed_parts<'c>(&'c self, expected: &'c [Expectation]) -> Option<EntrySelection<'c>> {
+    fn accessed_entries<'c>(&'c self, expected: &'c [Expectation]) -> Option<EntrySelection<'c>> {
         let Changes { set_attributes, remove_attributes, add_counters, change_sets, set_auth } = self;
         let attributes = (set_attributes.iter().map(|(name, _)| name))
             .chain(remove_attributes)
             .chain(expected.iter().map(|expected| &expected.name));
         // Individual members are listed only when the write changes exactly one set.
-        let members = <&[SetChange; 1]>::try_from(&change_sets[..]).ok().map(|[only]| {
-            let mut members: Vec<&[u8]> =
+        let set_members = <&[SetChange; 1]>::try_from(&change_sets[..]).ok().map(|[only]| {
+            let mut set_members: Vec<&[u8]> =
                 only.add.iter().chain(&only.remove).map(|member| &**member).collect();
-            members.sort_unstable();
-            members.dedup();
-            members
+            set_members.sort_unstable();
+            set_members.dedup();
+            set_members
         });
         set_auth.is_none().then(|| EntrySelection {
-            members,
+            set_members,
             attributes: sorted_unique_names(attributes),
             counters: sorted_unique_names(add_counters.iter().map(|(name, _)| name)),
             sets: sorted_unique_names(change_sets.iter().map(|change| &change.name)),
@@ -102,23 +102,23 @@ pub struct KeyWrite {
     pub action: KeyAction,
     /// The key's generation when the writer read the key. The generation is a version that increases when the
     /// key is deleted or recreated.
-    pub generation: Generation,
+    pub observed_generation: Generation,
     /// The time at which the writer read the key, in milliseconds since the Unix epoch. TTLs are relative to
     /// this time.
     pub now_ms: u64,
     /// The changes to apply, or the initial content if the write creates or replaces the key.
     pub changes: Changes,
     /// The change to the key's TTL.
-    pub ttl: TtlChange,
+    pub ttl_change: TtlChange,
 }
 
 /// Whether a [`KeyWrite`] updates, creates or deletes its Redis key.
 #[derive(Debug, Clone)]
 pub enum KeyAction {
     /// Updates the key's content, provided that the key is still in the generation that the writer read.
-    Change,
+    Update,
     /// Creates the key or replaces all of its content, which starts a new generation (version) of the key.
-    Begin(NewGeneration),
+    StartGeneration(NewGeneration),
     /// Deletes the key. This writes a tombstone even if this replica has no record of the key.
     Delete {
         /// The key's namespace.
@@ -126,7 +126,7 @@ pub enum KeyAction {
         /// Whether the tombstone gets a generation number even if the key had none, which lets the key be
         /// recreated. It is `false` while the previous release, which has no generations, must be able to
         /// read the tombstone.
-        raises_epoch: bool,
+        assigns_generation: bool,
     },
 }
 
@@ -138,27 +138,27 @@ pub struct NewGeneration {
     pub namespace: Arc<str>,
     /// Why the generation starts. The cause determines how its number is derived from the previous
     /// generation's.
-    pub succession: GenerationCause,
-    /// The TTL in milliseconds, unless [`KeyWrite::ttl`] overrides it.
+    pub cause: GenerationCause,
+    /// The TTL in milliseconds, unless [`KeyWrite::ttl_change`] overrides it.
     pub idle_timeout_ms: u64,
     /// The maximum lifetime of the generation, in milliseconds.
     pub absolute_timeout_ms: u64,
     /// The key's logout rule (whether it may be written again after a delete), encoded in two bits. It is
     /// stored as [`crate::session::CreationMetadata::logout_rule_tag`].
-    pub tag: u8,
+    pub logout_rule_tag: u8,
 }
 
 /// The reason why a new generation of a Redis key starts, which determines its generation number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GenerationCause {
     /// The key is created without a generation number, so that the previous release can read the record.
-    SingleUse,
+    UnversionedCreation,
     /// The key is created because it was absent.
     Recreation,
     /// The key is rewritten with the same content, to drop the tombstones of removed fields.
     Compaction,
     /// The key is deleted and written again in one step.
-    Delete,
+    DeleteAndRecreate,
 }
 
 /// The effect of a [`KeyWrite`] on the key's TTL.
@@ -169,9 +169,9 @@ pub enum TtlChange {
     /// Sets the TTL, in milliseconds. A value of exactly one century means that the key has no TTL.
     Set(u64),
     /// Removes the TTL, so that the key never expires. This wins over a concurrent [`Self::RestoreInitial`].
-    Pin,
+    Persist,
     /// Restores the TTL that the key was created with, so that an emptied hash or set eventually expires.
-    Unpin,
+    RestoreInitial,
 }
 
 /// The parameters for creating a session.

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use crate::split_address;
 
 /// How long to wait for a connection attempt before also trying the next address (RFC 8305, section 5).
-const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Resolves `host:port`, and connects to whichever address of the host responds first.
 ///
@@ -37,7 +37,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
 /// # Errors
 /// Returns the first error if all attempts fail.
 pub async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let mut untried = interleave_families(addresses).into_iter();
+    let mut untried = interleave_address_families(addresses).into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut first_error = None;
     loop {
@@ -53,14 +53,14 @@ pub async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> 
                     return Err(first_error.unwrap_or_else(none));
                 }
             },
-            () = tokio::time::sleep(ATTEMPT_DELAY), if untried.len() > 0 => {}
+            () = tokio::time::sleep(CONNECTION_ATTEMPT_DELAY), if untried.len() > 0 => {}
         }
     }
 }
 
 /// Reorders addresses so that IPv6 and IPv4 alternate, starting with the family of the first address (RFC
 /// 8305, section 4).
-fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+fn interleave_address_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let is_first_v6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
     let (first, second): (Vec<_>, Vec<_>) =
         addresses.into_iter().partition(|address| address.is_ipv6() == is_first_v6);
@@ -71,13 +71,13 @@ fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use super::interleave_families;
+    use super::interleave_address_families;
 
     #[test]
     fn interleaves_address_families_in_resolver_order() {
         let order = |addresses: &[&str]| -> Vec<String> {
             let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
-            interleave_families(addresses).iter().map(ToString::to_string).collect()
+            interleave_address_families(addresses).iter().map(ToString::to_string).collect()
         };
         let a = "[::1]:1";
         let b = "[::2]:1";

@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt};
 
 /// The interval of the timer that detects when nothing polls a connection attempt. If the timer fires more
 /// than one interval late, the attempt counts as suspended.
-const WAKEUP_INTERVAL: Duration = Duration::from_millis(100);
+const SUSPENSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Connects by running `attempt` with a timeout. Starts a new attempt if the previous one failed after being
 /// suspended, which happens when no request polls it.
@@ -52,9 +52,9 @@ async fn await_detecting_suspension<T>(future: impl Future<Output = T>) -> (T, b
     let mut future = pin!(future);
     let mut was_suspended = false;
     loop {
-        let wakeup_at = tokio::time::Instant::now() + WAKEUP_INTERVAL;
+        let wakeup_at = tokio::time::Instant::now() + SUSPENSION_CHECK_INTERVAL;
         let output = tokio::time::timeout_at(wakeup_at, &mut future).await;
-        was_suspended |= wakeup_at.elapsed() > WAKEUP_INTERVAL;
+        was_suspended |= wakeup_at.elapsed() > SUSPENSION_CHECK_INTERVAL;
         if let Ok(output) = output {
             return (output, was_suspended);
         }

@@ -8,54 +8,56 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_base::env::Environment;
-use sojourn_base::security::Passwords;
-use sojourn_base::transport::{BufferAccount, ClientBuffers};
+use sojourn_base::security::PasswordStore;
+use sojourn_base::transport::{BufferAccount, ClientBufferBudget};
 use sojourn_config::RedisConfig;
 use sojourn_service::access::{Caller, Role};
 use sojourn_service::service::Permit;
-use sojourn_service::service::keys::{HandlerOutcome, KeyAccess, KeyContext, KeyService, KeyView, Wait};
+use sojourn_service::service::keys::{
+    HandlerOutcome, KeyAccess, KeyRequestContext, KeyService, KeyView, SlowPathReason,
+};
 
 use super::channels::PubSubBroker;
 use super::commands::Command;
-use super::discards::DiscardLog;
+use super::discards::DiscardedWriteLog;
 use super::error::{CommandResult, LOADING_ERROR, error};
 use super::events::KeyEventNotifier;
 use super::keyspace::{CommitEffects, ReadHistory, Transaction, WritePlanner};
 use super::protocol::{CommandLimits, Reply};
 use super::rules::{KeyFamilyCounter, KeyRules};
-use super::script::{ScriptCache, ScriptSlots};
+use super::script::{ScriptCache, ScriptConcurrencyLimiter};
 use super::stats::InfoStats;
 
 /// The number of logical databases. `SELECT` numbers them from 0.
 pub(super) const DATABASE_COUNT: u32 = 16;
 /// The number of bytes that each connection may buffer without counting against the node's memory limit for
 /// client buffers. This is enough for a pipeline of commands on sessions of typical size.
-const UNMETERED_BUFFER_BYTES: usize = 128 << 10;
+const BUFFER_BYTES_EXEMPT_FROM_BUDGET: usize = 128 << 10;
 
 /// The state that all Redis connections of a node share.
-pub(super) struct SharedState {
+pub(super) struct SharedServerState {
     pub(super) key_service: Arc<KeyService>,
     pub(super) env: Environment,
-    pub(super) rules: KeyRules,
-    pub(super) key_families: Mutex<KeyFamilyCounter>,
-    pub(super) discard_log: DiscardLog,
+    pub(super) key_rules: KeyRules,
+    pub(super) key_family_counter: Mutex<KeyFamilyCounter>,
+    pub(super) discarded_write_log: DiscardedWriteLog,
     /// The namespace of each database, indexed by database number.
-    pub(super) namespaces: Vec<String>,
-    pub(super) channels: Arc<PubSubBroker>,
-    pub(super) key_events: KeyEventNotifier,
+    pub(super) namespace_by_database: Vec<String>,
+    pub(super) pubsub_broker: Arc<PubSubBroker>,
+    pub(super) key_event_notifier: KeyEventNotifier,
     pub(super) script_cache: ScriptCache,
-    pub(super) script_slots: ScriptSlots,
+    pub(super) script_limiter: ScriptConcurrencyLimiter,
     /// The passwords by user name. The default user's password (`redis.password_file`) is stored under the
     /// empty name.
-    pub(super) passwords: Arc<Passwords>,
-    pub(super) buffers: Arc<ClientBuffers>,
+    pub(super) passwords: Arc<PasswordStore>,
+    pub(super) client_buffers: Arc<ClientBufferBudget>,
     pub(super) command_limits: CommandLimits,
     pub(super) config: RedisConfig,
-    pub(super) stats: InfoStats,
+    pub(super) info_stats: InfoStats,
     pub(super) http_request_count: AtomicU64,
 }
 
-impl SharedState {
+impl SharedServerState {
     /// Fails if the node is not ready. The error is always `LOADING`, regardless of the cause, because
     /// clients and health checks recognize that error.
     pub(super) fn check_ready(&self) -> CommandResult<()> {
@@ -76,7 +78,7 @@ impl SharedState {
 
     /// Counts and logs a connection that was rejected by a connection limit. `user` names the user whose
     /// limit was reached, and is empty if the limit was `redis.connections_max`.
-    pub(super) fn report_rejection(&self, user: &str) {
+    pub(super) fn report_rejected_connection(&self, user: &str) {
         let total = self.key_service.counters().redis().record_connection_rejected();
         // Clients retry in a tight loop, which must not flood the log.
         if total.is_power_of_two() {
@@ -93,9 +95,9 @@ impl SharedState {
 /// memory account.
 #[derive(Clone)]
 pub(super) struct ClientContext {
-    pub(super) shared: Arc<SharedState>,
+    pub(super) server_state: Arc<SharedServerState>,
     pub(super) caller: Caller,
-    pub(super) database: u32,
+    pub(super) selected_database: u32,
     pub(super) read_history: Arc<Mutex<ReadHistory>>,
     pub(super) buffer_account: BufferAccount,
 }
@@ -104,65 +106,72 @@ pub(super) struct ClientContext {
 pub(super) type WatchedVersions = BTreeMap<Bytes, u64>;
 
 impl ClientContext {
-    pub(super) fn new(shared: Arc<SharedState>, caller: Caller) -> Self {
-        let buffer_account = shared.buffers.open_account(UNMETERED_BUFFER_BYTES);
-        Self { shared, caller, database: 0, read_history: Arc::default(), buffer_account }
+    pub(super) fn new(server_state: Arc<SharedServerState>, caller: Caller) -> Self {
+        let buffer_account = server_state.client_buffers.open_account(BUFFER_BYTES_EXEMPT_FROM_BUDGET);
+        Self { server_state, caller, selected_database: 0, read_history: Arc::default(), buffer_account }
     }
 
-    pub(super) fn user(&self) -> &str {
+    pub(super) fn user_name(&self) -> &str {
         self.caller.name().unwrap_or_default()
     }
 
-    pub(super) fn in_database(&self, database: u32) -> Self {
-        Self { database, ..self.clone() }
+    pub(super) fn with_database(&self, selected_database: u32) -> Self {
+        Self { selected_database, ..self.clone() }
     }
 
     pub(super) fn namespace(&self) -> &str {
-        self.shared.namespaces.get(self.database as usize).map_or("", String::as_str)
+        self.server_state
+            .namespace_by_database
+            .get(self.selected_database as usize)
+            .map_or("", String::as_str)
     }
 
     /// Checks that the client is authorized for `role` in the selected database, and is within its rate
     /// limit. Returns a permit to run one command. `audit_name` is the command's uppercase name, for the
     /// audit log.
     #[inline]
-    pub(super) fn request_permit(&self, audit_name: &'static str, role: Role) -> CommandResult<Permit<'_>> {
+    pub(super) fn acquire_permit(&self, audit_name: &'static str, role: Role) -> CommandResult<Permit<'_>> {
         Ok(Permit::acquire(&self.caller, audit_name, role, self.namespace())?)
     }
 
     #[inline]
-    pub(super) fn planner(&self) -> WritePlanner<'_> {
+    pub(super) fn new_write_planner(&self) -> WritePlanner<'_> {
         WritePlanner {
-            rules: &self.shared.rules,
-            key_families: &self.shared.key_families,
+            key_rules: &self.server_state.key_rules,
+            key_family_counter: &self.server_state.key_family_counter,
             read_history: &self.read_history,
-            database: self.database,
-            emits_events: self.shared.key_events.has_subscribers(),
-            effects: CommitEffects::default(),
+            selected_database: self.selected_database,
+            collects_key_events: self.server_state.key_event_notifier.has_subscribers(),
+            commit_effects: CommitEffects::default(),
         }
     }
 
     pub(super) fn record_command_stats(&self, command: Command, reply: &Reply) {
-        self.shared
+        self.server_state
             .key_service
             .counters()
             .redis()
-            .tally()
-            .add(command.index, matches!(reply, Reply::Error(_)));
+            .start_command_batch()
+            .record_call(command.table_index, matches!(reply, Reply::Error(_)));
     }
 
     /// Applies the side effects of a committed transaction: counts the stale writes that were discarded,
     /// emits the `del` keyspace notifications, and schedules the `expired` notifications.
     #[inline]
-    pub(super) fn apply_effects(&self, effects: CommitEffects) {
-        let shared = &self.shared;
-        for rule in effects.discarded_by_rule {
-            shared.discard_log.record(rule, shared.key_service.counters(), shared.env.clock.monotonic());
+    pub(super) fn apply_commit_effects(&self, effects: CommitEffects) {
+        let shared = &self.server_state;
+        for rule in effects.rules_of_discarded_writes {
+            shared.discarded_write_log.record_discarded_write(
+                rule,
+                shared.key_service.counters(),
+                shared.env.clock.monotonic(),
+            );
         }
         for name in effects.deleted_keys {
-            shared.key_events.emit_deleted(self, &name);
+            shared.key_event_notifier.emit_del_event(self, &name);
         }
         for (name, at_ms) in effects.expiring_keys {
-            shared.key_events.track_expiry(self.database, name, at_ms);
+            shared.key_event_notifier.track_expiry(self.selected_database, name, at_ms);
         }
     }
 
@@ -175,7 +184,7 @@ impl ClientContext {
         &self,
         permit: &Permit<'_>,
         names: impl IntoIterator<Item = Bytes>,
-        (access, wait): (KeyAccess, Option<Wait>),
+        (access, wait): (KeyAccess, Option<SlowPathReason>),
         watched: &WatchedVersions,
         mut run: impl FnMut(&mut Transaction<'_>) -> CommandResult<T> + Send,
     ) -> CommandResult<Option<T>> {
@@ -192,17 +201,17 @@ impl ClientContext {
                 Ok(())
             }
         };
-        let decide = |keys: Vec<(&[u8], KeyView<'_>)>, context: &KeyContext<'_>| {
-            let mut planner = self.planner();
+        let decide = |keys: Vec<(&[u8], KeyView<'_>)>, context: &KeyRequestContext<'_>| {
+            let mut planner = self.new_write_planner();
             let mut decision = HandlerOutcome::Commit(Vec::new());
-            let has_changed = |(name, opened): &(&[u8], KeyView<'_>)| {
+            let has_changed = |(name, key_view): &(&[u8], KeyView<'_>)| {
                 watched.get(*name).is_some_and(|watched_version| {
-                    *watched_version != opened.version() && !sojourn_model::injected_bug!(WatchIsIgnored)
+                    *watched_version != key_view.version() && !sojourn_model::injected_bug!(WatchIsIgnored)
                 })
             };
             result = match keys.iter().any(has_changed) {
                 true => Ok(None),
-                false => Transaction::open(keys, context).and_then(|mut transaction| {
+                false => Transaction::from_key_views(keys, context).and_then(|mut transaction| {
                     check_open()?;
                     let outcome = run(&mut transaction)?;
                     charge.resize(transaction.charged_bytes());
@@ -215,32 +224,40 @@ impl ClientContext {
             };
             // Each run replaces the effects of the previous run, so a retried transaction applies them only
             // once.
-            effects = planner.effects;
+            effects = planner.commit_effects;
             decision
         };
-        self.shared.key_service.execute(permit, names.into_iter().collect(), access, wait, decide).await?;
-        self.apply_effects(effects);
+        self.server_state
+            .key_service
+            .execute_transaction(permit, names.into_iter().collect(), access, wait, decide)
+            .await?;
+        self.apply_commit_effects(effects);
         result
     }
 
     /// Reads the current versions of the given keys. Every later read in the region returns these versions or
     /// newer ones.
-    pub(super) async fn read_versions(
+    pub(super) async fn read_key_versions(
         &self,
         permit: &Permit<'_>,
         names: BTreeSet<Bytes>,
     ) -> CommandResult<WatchedVersions> {
         let mut versions = WatchedVersions::new();
-        let read = |keys: Vec<(&[u8], KeyView<'_>)>, _: &KeyContext<'_>| {
-            versions =
-                keys.iter().map(|(name, opened)| (Bytes::copy_from_slice(name), opened.version())).collect();
+        let read = |keys: Vec<(&[u8], KeyView<'_>)>, _: &KeyRequestContext<'_>| {
+            versions = keys
+                .iter()
+                .map(|(name, key_view)| (Bytes::copy_from_slice(name), key_view.version()))
+                .collect();
             HandlerOutcome::Commit(Vec::new())
         };
         // Use an empty write, because it waits until the versions that it read are acknowledged. After a
         // plain read, the next `GET` could still return an older value from another replica, and `EXEC` would
         // not detect that.
-        let access = KeyAccess { may_write: true, needs_lookup: false, needs_locks: false };
-        self.shared.key_service.execute(permit, names.into_iter().collect(), access, None, read).await?;
+        let access = KeyAccess { may_write: true, needs_cross_region_lookup: false, needs_locks: false };
+        self.server_state
+            .key_service
+            .execute_transaction(permit, names.into_iter().collect(), access, None, read)
+            .await?;
         Ok(versions)
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sojourn_base::telemetry::{Counters, DiscardRule};
+use sojourn_base::telemetry::{Counters, WriteDiscardReason};
 use sojourn_config::AfterDelete;
 
 const LOG_INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -11,21 +11,22 @@ const LOG_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Counts the stale writes that were discarded because their session had been logged out, and logs them at a
 /// bounded rate.
 #[derive(Default)]
-pub(super) struct DiscardLog {
+pub(super) struct DiscardedWriteLog {
     /// The monotonic time at which a discarded write was last logged, for each of the two logout rules that
     /// can discard writes. Index 0 is for `if_seen_absent`, and index 1 is for `never`.
     last_logged_at: Mutex<[Option<Duration>; 2]>,
 }
 
-impl DiscardLog {
-    pub(super) fn record(&self, rule: AfterDelete, counters: &Counters, now: Duration) {
+impl DiscardedWriteLog {
+    pub(super) fn record_discarded_write(&self, rule: AfterDelete, counters: &Counters, now: Duration) {
         let is_never = rule == AfterDelete::Never;
-        let rule = if is_never { DiscardRule::Never } else { DiscardRule::IfSeenAbsent };
-        counters.redis().add_discarded(rule);
+        let rule =
+            if is_never { WriteDiscardReason::KeyNeverReused } else { WriteDiscardReason::DeletedSinceRead };
+        counters.redis().record_discarded_write(rule);
         let logged_at = &mut self.last_logged_at.lock()[usize::from(is_never)];
         if logged_at.is_none_or(|at| now.saturating_sub(at) >= LOG_INTERVAL_MIN) {
             *logged_at = Some(now);
-            let total = counters.redis().discarded(rule);
+            let total = counters.redis().discarded_write_count(rule);
             sojourn_base::info!(
                 rule = rule.name(),
                 total,

@@ -9,26 +9,26 @@ use parking_lot::Mutex;
 use sojourn_service::access::Role;
 use sojourn_service::service::keys::KeyAccess;
 
-use super::channels::{EXPIRED_EVENT, Message, PubSubBroker};
+use super::channels::{EXPIRED_EVENT, PubSubBroker, PubSubMessage};
 use super::client::{ClientContext, WatchedVersions};
 use super::keyspace::Transaction;
 
 /// The maximum number of keys that this node tracks in order to send their `expired` notifications.
 /// Additional keys still expire, but without a notification.
-const TRACKED_KEYS_MAX: usize = 200_000;
+const TRACKED_EXPIRIES_MAX: usize = 200_000;
 /// The maximum total size of the key names that this node stores in order to send `expired` notifications, in
 /// bytes.
-const TRACKED_NAME_BYTES_MAX: usize = 32 << 20;
+const TRACKED_KEY_NAME_BYTES_MAX: usize = 32 << 20;
 /// The delay before a key's expiry is checked again after a failed read, in milliseconds.
-const RETRY_DELAY_MS: u64 = 1_000;
+const EXPIRY_CHECK_RETRY_DELAY_MS: u64 = 1_000;
 
 /// A database number and a key name.
 type QualifiedKeyName = (u32, Bytes);
 
 /// Publishes the `del` and `expired` keyspace notifications.
 pub(super) struct KeyEventNotifier {
-    channels: Arc<PubSubBroker>,
-    expiries: Mutex<ExpiryQueue>,
+    pubsub_broker: Arc<PubSubBroker>,
+    expiry_queue: Mutex<ExpiryQueue>,
 }
 
 /// The expiry times of the keys whose TTL was set through this node, in milliseconds since the Unix epoch.
@@ -36,96 +36,96 @@ pub(super) struct KeyEventNotifier {
 struct ExpiryQueue {
     expiry_ms_by_key: BTreeMap<QualifiedKeyName, u64>,
     keys_by_expiry: BTreeSet<(u64, QualifiedKeyName)>,
-    name_bytes: usize,
+    total_key_name_bytes: usize,
 }
 
 impl KeyEventNotifier {
-    pub(super) fn new(channels: Arc<PubSubBroker>) -> Self {
-        Self { channels, expiries: Mutex::default() }
+    pub(super) fn new(pubsub_broker: Arc<PubSubBroker>) -> Self {
+        Self { pubsub_broker, expiry_queue: Mutex::default() }
     }
 
     /// Returns whether any node of the cluster is known to have a pub/sub subscriber.
     pub(super) fn has_subscribers(&self) -> bool {
-        !self.channels.has_no_subscribers()
+        !self.pubsub_broker.has_no_subscribers()
     }
 
-    pub(super) fn emit_deleted(&self, client: &ClientContext, name: &Bytes) {
-        self.expiries.lock().remove(&(client.database, name.clone()));
-        self.emit(client, name, "del");
+    pub(super) fn emit_del_event(&self, client: &ClientContext, name: &Bytes) {
+        self.expiry_queue.lock().remove_key(&(client.selected_database, name.clone()));
+        self.publish_key_event(client, name, "del");
     }
 
     pub(super) fn track_expiry(&self, database: u32, name: Bytes, at_ms: u64) {
-        self.expiries.lock().add((database, name), at_ms);
+        self.expiry_queue.lock().insert_key((database, name), at_ms);
     }
 
     /// Emits an `expired` notification for each key in the expiry queue whose expiry time has passed. Reads
     /// each key first, because another node may have extended its TTL.
-    pub(super) async fn emit_expired(&self, internal_client: &ClientContext) {
-        let now_ms = internal_client.shared.env.clock.wall_ms();
-        let candidates = self.expiries.lock().pop_expired(now_ms);
+    pub(super) async fn emit_expired_events(&self, internal_client: &ClientContext) {
+        let now_ms = internal_client.server_state.env.clock.wall_ms();
+        let candidates = self.expiry_queue.lock().pop_expired_keys(now_ms);
         for (database, name) in candidates {
-            let client = internal_client.in_database(database);
+            let client = internal_client.with_database(database);
             let read = |keys: &mut Transaction<'_>| {
-                let key = keys.key(&name);
+                let key = keys.key_mut(&name);
                 Ok(key.exists().then(|| key.effective_expiry_ms()))
             };
-            let access = KeyAccess { may_write: false, needs_lookup: false, needs_locks: false };
-            let Ok(permit) = client.request_permit("PTTL", Role::Read) else { continue };
+            let access = KeyAccess { may_write: false, needs_cross_region_lookup: false, needs_locks: false };
+            let Ok(permit) = client.acquire_permit("PTTL", Role::Read) else { continue };
             // The closure returns `None` if the key is gone, and `Some(None)` if it no longer has a TTL. A
             // key with an extended TTL is tracked again.
             match client
                 .run_transaction(&permit, [name.clone()], (access, None), &WatchedVersions::new(), read)
                 .await
             {
-                Ok(Some(None)) => self.emit(&client, &name, EXPIRED_EVENT),
+                Ok(Some(None)) => self.publish_key_event(&client, &name, EXPIRED_EVENT),
                 Ok(Some(Some(None))) => {}
                 Ok(Some(Some(Some(at_ms)))) => self.track_expiry(database, name, at_ms),
-                Ok(None) | Err(_) => self.track_expiry(database, name, now_ms + RETRY_DELAY_MS),
+                Ok(None) | Err(_) => self.track_expiry(database, name, now_ms + EXPIRY_CHECK_RETRY_DELAY_MS),
             }
         }
     }
 
-    fn emit(&self, client: &ClientContext, name: &Bytes, event: &'static str) {
-        let database = client.database;
+    fn publish_key_event(&self, client: &ClientContext, name: &Bytes, event: &'static str) {
+        let database = client.selected_database;
         let keyevent_message = (format!("__keyevent@{database}__:{event}").into(), name.clone());
         let keyspace_message =
             ([format!("__keyspace@{database}__:").as_bytes(), name].concat().into(), event.into());
         for (channel, payload) in [keyevent_message, keyspace_message] {
-            let message = Message { namespace: client.namespace().to_owned(), channel, payload };
-            if message.is_within_limits() {
-                self.channels.publish(message);
+            let message = PubSubMessage { namespace: client.namespace().to_owned(), channel, payload };
+            if message.is_within_size_limits() {
+                self.pubsub_broker.publish(message);
             }
         }
     }
 }
 
 impl ExpiryQueue {
-    fn add(&mut self, name: QualifiedKeyName, at_ms: u64) {
-        self.remove(&name);
-        if self.expiry_ms_by_key.len() < TRACKED_KEYS_MAX
-            && self.name_bytes + name.1.len() <= TRACKED_NAME_BYTES_MAX
+    fn insert_key(&mut self, name: QualifiedKeyName, at_ms: u64) {
+        self.remove_key(&name);
+        if self.expiry_ms_by_key.len() < TRACKED_EXPIRIES_MAX
+            && self.total_key_name_bytes + name.1.len() <= TRACKED_KEY_NAME_BYTES_MAX
         {
-            self.name_bytes += name.1.len();
+            self.total_key_name_bytes += name.1.len();
             self.keys_by_expiry.insert((at_ms, name.clone()));
             self.expiry_ms_by_key.insert(name, at_ms);
         }
     }
 
-    fn remove(&mut self, name: &QualifiedKeyName) {
+    fn remove_key(&mut self, name: &QualifiedKeyName) {
         if let Some(at_ms) = self.expiry_ms_by_key.remove(name) {
-            self.name_bytes -= name.1.len();
+            self.total_key_name_bytes -= name.1.len();
             self.keys_by_expiry.remove(&(at_ms, name.clone()));
         }
     }
 
-    fn pop_expired(&mut self, now_ms: u64) -> Vec<QualifiedKeyName> {
+    fn pop_expired_keys(&mut self, now_ms: u64) -> Vec<QualifiedKeyName> {
         let expired: Vec<QualifiedKeyName> = self
             .keys_by_expiry
             .iter()
             .take_while(|(at_ms, _)| *at_ms <= now_ms)
             .map(|(_, name)| name.clone())
             .collect();
-        expired.iter().for_each(|name| self.remove(name));
+        expired.iter().for_each(|name| self.remove_key(name));
         expired
     }
 }
@@ -139,11 +139,11 @@ mod tests {
         let name = |text: &'static str| (0, Bytes::from(text));
         let mut expiries = ExpiryQueue::default();
         for (text, at_ms) in [("a", 10), ("b", 20), ("a", 30), ("c", 5)] {
-            expiries.add(name(text), at_ms);
+            expiries.insert_key(name(text), at_ms);
         }
-        expiries.remove(&name("c"));
-        assert_eq!(expiries.pop_expired(19), []);
-        assert_eq!(expiries.pop_expired(30), [name("b"), name("a")]);
-        assert_eq!(expiries.pop_expired(99), []);
+        expiries.remove_key(&name("c"));
+        assert_eq!(expiries.pop_expired_keys(19), []);
+        assert_eq!(expiries.pop_expired_keys(30), [name("b"), name("a")]);
+        assert_eq!(expiries.pop_expired_keys(99), []);
     }
 }

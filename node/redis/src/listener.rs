@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_base::env::{Connection, Endpoints, Environment, Listener};
+use sojourn_base::env::{Connection, ConnectionAddresses, Environment, Listener};
 use sojourn_base::security::NodeTls;
-use sojourn_base::transport::{ConnectionSlot, EvictingSlots};
+use sojourn_base::transport::{ConnectionSlot, LruConnectionSlots};
 use sojourn_config::RedisConfig;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -17,11 +17,11 @@ use super::error::TOO_MANY_CLIENTS_ERROR;
 /// The delay before `accept` is retried after an error, which can occur if the process runs out of file
 /// descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of connections over the connection limit that the node keeps open concurrently in order
 /// to send them an error reply. Additional connections are closed without a reply.
 const CONCURRENT_REJECTIONS_MAX: usize = 128;
-const REJECTION_TIMEOUT: Duration = Duration::from_secs(2);
+const REJECTION_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The listener on the Redis port. It enforces the connection limit and, if configured, TLS.
 pub struct RedisListener {
@@ -30,19 +30,19 @@ pub struct RedisListener {
     /// The TLS configuration, or `None` if the port accepts plaintext connections.
     tls: Option<NodeTls>,
     connection_slots: Arc<Semaphore>,
-    rejection_slots: Arc<Semaphore>,
+    rejection_reply_slots: Arc<Semaphore>,
     /// Limits the number of connections that have not authenticated yet. `None` if no passwords are
     /// configured.
-    unauthenticated_slots: Option<Arc<EvictingSlots>>,
+    unauthenticated_connection_slots: Option<Arc<LruConnectionSlots>>,
 }
 
 /// An accepted connection before its TLS handshake.
 pub(super) struct IncomingConnection {
     stream: Box<dyn Connection>,
-    endpoints: Endpoints,
+    endpoints: ConnectionAddresses,
     tls: Option<NodeTls>,
     connection_slot: OwnedSemaphorePermit,
-    unauthenticated_slots: Option<Arc<EvictingSlots>>,
+    unauthenticated_connection_slots: Option<Arc<LruConnectionSlots>>,
 }
 
 /// A connection that is ready for commands.
@@ -67,12 +67,12 @@ impl RedisListener {
             env: env.clone(),
             tls: config.tls.then(|| tls.clone()),
             connection_slots: Arc::new(Semaphore::new(config.connections_max)),
-            rejection_slots: Arc::new(Semaphore::new(
+            rejection_reply_slots: Arc::new(Semaphore::new(
                 (config.connections_max / 8).clamp(8, CONCURRENT_REJECTIONS_MAX),
             )),
-            unauthenticated_slots: config
+            unauthenticated_connection_slots: config
                 .has_password()
-                .then(|| EvictingSlots::new((config.connections_max / 2).max(16))),
+                .then(|| LruConnectionSlots::new((config.connections_max / 2).max(16))),
         }
     }
 
@@ -87,19 +87,20 @@ impl RedisListener {
                 }
             }
         };
-        let incoming = |connection_slot, unauthenticated_slots| IncomingConnection {
+        let incoming = |connection_slot, unauthenticated_connection_slots| IncomingConnection {
             stream,
             endpoints,
             tls: self.tls.clone(),
             connection_slot,
-            unauthenticated_slots,
+            unauthenticated_connection_slots,
         };
         if let Ok(connection_slot) = self.connection_slots.clone().try_acquire_owned() {
-            return Some(incoming(connection_slot, self.unauthenticated_slots.clone()));
+            return Some(incoming(connection_slot, self.unauthenticated_connection_slots.clone()));
         }
         // Send the error from a separate task, so that a slow client cannot block the accept loop.
-        let rejection = incoming(self.rejection_slots.clone().try_acquire_owned().ok()?, None).reject();
-        let rejection = async { _ = tokio::time::timeout(REJECTION_TIMEOUT, rejection).await };
+        let rejection = incoming(self.rejection_reply_slots.clone().try_acquire_owned().ok()?, None)
+            .reject_with_too_many_clients();
+        let rejection = async { _ = tokio::time::timeout(REJECTION_REPLY_TIMEOUT, rejection).await };
         self.env.spawn.spawn("redis.rejection", Box::pin(rejection));
         None
     }
@@ -111,13 +112,13 @@ impl IncomingConnection {
     pub(super) async fn establish(self) -> Option<EstablishedConnection> {
         let Self {
             stream,
-            endpoints: Endpoints { peer: peer_address, local },
+            endpoints: ConnectionAddresses { peer_address, local_address: local },
             tls,
             connection_slot,
-            unauthenticated_slots,
+            unauthenticated_connection_slots,
         } = self;
         let mut local_address = HostPort::parse(&local)?;
-        let unauthenticated_slot = match unauthenticated_slots {
+        let unauthenticated_slot = match unauthenticated_connection_slots {
             Some(slots) => Some(slots.acquire().await),
             None => None,
         };
@@ -133,10 +134,12 @@ impl IncomingConnection {
         let handshake = TlsAcceptor::from(tls.server_without_client_auth()).accept(stream);
         let evicted = unauthenticated_slot
             .as_ref()
-            .map(|connection_slot| connection_slot.evicted.clone())
+            .map(|connection_slot| connection_slot.eviction_token.clone())
             .unwrap_or_default();
-        let stream =
-            evicted.run_until_cancelled(tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake)).await?.ok()?;
+        let stream = evicted
+            .run_until_cancelled(tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake))
+            .await?
+            .ok()?;
         let stream = stream
             .inspect_err(|error| sojourn_base::debug!(%error, "TLS handshake with a Redis client failed"))
             .ok()?;
@@ -154,7 +157,7 @@ impl IncomingConnection {
         })
     }
 
-    async fn reject(self) -> Option<()> {
+    async fn reject_with_too_many_clients(self) -> Option<()> {
         let EstablishedConnection { mut stream, _connection_slot, .. } = self.establish().await?;
         stream.write_all(format!("-{TOO_MANY_CLIENTS_ERROR}\r\n").as_bytes()).await.ok()?;
         stream.shutdown().await.ok()?;

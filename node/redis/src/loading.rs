@@ -7,22 +7,25 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-use super::commands::info_while_starting;
+use super::commands::startup_info_reply;
 use super::error::LOADING_ERROR;
 use super::listener::{EstablishedConnection, IncomingConnection, RedisListener};
 use super::protocol::{CommandLimits, CommandReader, ProtocolVersion, Reply};
 
 /// The command size limits while the node is starting. They are small, because clients cannot authenticate
 /// yet.
-const STARTUP_COMMAND_LIMITS: CommandLimits =
-    CommandLimits { parts_max: 1 << 10, bytes_max: 64 << 10, read_ahead_max: 1 };
-const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
+const STARTUP_COMMAND_LIMITS: CommandLimits = CommandLimits {
+    arguments_per_command_max: 1 << 10,
+    bytes_per_command_max: 64 << 10,
+    read_ahead_commands_max: 1,
+};
+const STARTUP_CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
 
 impl RedisListener {
     /// Replies to clients with a `LOADING` error until the future `start` completes, and returns its output.
     /// The connections that were accepted meanwhile are then closed, so that clients reconnect and repeat
     /// their `AUTH` and `SELECT` commands.
-    pub async fn report_loading_during<T>(&mut self, start: impl Future<Output = T>) -> T {
+    pub async fn reply_loading_until<T>(&mut self, start: impl Future<Output = T>) -> T {
         let started = CancellationToken::new();
         let _close_connections = started.clone().drop_guard();
         let mut start = pin!(start);
@@ -33,7 +36,7 @@ impl RedisListener {
                 incoming = self.accept() => incoming,
             };
             if let Some(incoming) = incoming {
-                let serve = tokio::time::timeout(CONNECTION_LIFETIME, serve_while_loading(incoming));
+                let serve = tokio::time::timeout(STARTUP_CONNECTION_LIFETIME, serve_while_loading(incoming));
                 let serve = started.clone().run_until_cancelled_owned(serve);
                 self.env.spawn.spawn("redis.loading", Box::pin(async { _ = serve.await }));
             }
@@ -48,13 +51,14 @@ async fn serve_while_loading(incoming: IncomingConnection) -> Option<()> {
     loop {
         while reader.parse_commands(STARTUP_COMMAND_LIMITS).ok()? {
             let is_info = reader.pop_command().first().is_some_and(|name| name.eq_ignore_ascii_case(b"info"));
-            let reply = if is_info { info_while_starting() } else { Reply::Error(LOADING_ERROR.to_owned()) };
+            let reply = if is_info { startup_info_reply() } else { Reply::Error(LOADING_ERROR.to_owned()) };
             let mut output = Vec::new();
-            reply.write(ProtocolVersion::Resp2, &mut output);
+            reply.encode(ProtocolVersion::Resp2, &mut output);
             stream.write_all(&output).await.ok()?;
         }
         stream.flush().await.ok()?;
-        let received = poll_fn(|cx| reader.receive(|input| pin!(stream.read_buf(input)).poll(cx))).await;
+        let received =
+            poll_fn(|cx| reader.receive_input(|input| pin!(stream.read_buf(input)).poll(cx))).await;
         received.ok().filter(|bytes| *bytes > 0)?;
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::env::Environment;
-use sojourn_base::security::Passwords;
-use sojourn_base::transport::ClientBuffers;
+use sojourn_base::security::PasswordStore;
+use sojourn_base::transport::ClientBufferBudget;
 use sojourn_config::RedisConfig;
 use sojourn_service::service::keys::KeyService;
 use tokio::sync::broadcast::error::RecvError;
@@ -13,26 +13,29 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use super::channels::PubSubBroker;
-use super::client::{ClientContext, DATABASE_COUNT, SharedState};
+use super::client::{ClientContext, DATABASE_COUNT, SharedServerState};
 use super::commands::COMMANDS;
 use super::connection::Connection;
-use super::discards::DiscardLog;
+use super::discards::DiscardedWriteLog;
 use super::events::KeyEventNotifier;
 use super::listener::{IncomingConnection, RedisListener};
 use super::protocol::CommandLimits;
 use super::rules::KeyRules;
-use super::script::{ScriptCache, ScriptSlots};
+use super::script::{ScriptCache, ScriptConcurrencyLimiter};
 use super::stats::InfoStats;
 
 /// How often the server checks whether the node has stopped being ready.
-const READINESS_INTERVAL: Duration = Duration::from_millis(100);
+const READINESS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the server advances the pub/sub timers, updates the metric for session keys without a logout
 /// rule, and emits `expired` notifications.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 /// The command size limits for authenticated clients. They exceed the maximum size of one key (1 MiB),
 /// because `MSET` can write several keys.
-const COMMAND_LIMITS: CommandLimits =
-    CommandLimits { parts_max: 64 << 10, bytes_max: 8 << 20, read_ahead_max: 64 };
+const AUTHENTICATED_COMMAND_LIMITS: CommandLimits = CommandLimits {
+    arguments_per_command_max: 64 << 10,
+    bytes_per_command_max: 8 << 20,
+    read_ahead_commands_max: 64,
+};
 
 /// The dependencies and configuration that the Redis server is created from.
 pub struct RedisParts<'a> {
@@ -44,14 +47,14 @@ pub struct RedisParts<'a> {
     pub config: &'a RedisConfig,
     /// The passwords by user name. The default user's password (`redis.password_file`) is stored under the
     /// empty name. If there are no passwords, clients do not need to authenticate.
-    pub passwords: Arc<Passwords>,
+    pub passwords: Arc<PasswordStore>,
     /// The memory budget that the input and reply buffers of all client connections share.
-    pub buffers: Arc<ClientBuffers>,
+    pub client_buffers: Arc<ClientBufferBudget>,
 }
 
 /// The server that handles a node's Redis connections.
 pub struct RedisServer {
-    shared: Arc<SharedState>,
+    server_state: Arc<SharedServerState>,
     env: Environment,
 }
 
@@ -59,52 +62,54 @@ impl RedisServer {
     /// Creates the server and the state that all of its connections share.
     #[must_use]
     pub fn new(parts: RedisParts<'_>) -> Self {
-        let RedisParts { key_service, env, config, passwords, buffers } = parts;
+        let RedisParts { key_service, env, config, passwords, client_buffers } = parts;
         key_service.counters().redis().register_commands(COMMANDS.iter().map(|command| command.name));
-        let channels = Arc::new(PubSubBroker::new(key_service.replication().clone()));
+        let pubsub_broker = Arc::new(PubSubBroker::new(key_service.replication().clone()));
         let namespace = |database| match database {
             0 => config.namespace.clone(),
             _ => format!("{}.{database}", config.namespace),
         };
-        let shared = SharedState {
+        let shared = SharedServerState {
             key_service,
             env: env.clone(),
-            rules: KeyRules::new(&config.prefixes),
-            key_families: parking_lot::Mutex::default(),
-            discard_log: DiscardLog::default(),
-            namespaces: (0..DATABASE_COUNT).map(namespace).collect(),
-            key_events: KeyEventNotifier::new(channels.clone()),
-            channels,
+            key_rules: KeyRules::new(&config.prefixes),
+            key_family_counter: parking_lot::Mutex::default(),
+            discarded_write_log: DiscardedWriteLog::default(),
+            namespace_by_database: (0..DATABASE_COUNT).map(namespace).collect(),
+            key_event_notifier: KeyEventNotifier::new(pubsub_broker.clone()),
+            pubsub_broker,
             script_cache: ScriptCache::default(),
-            script_slots: ScriptSlots::default(),
+            script_limiter: ScriptConcurrencyLimiter::default(),
             passwords,
-            buffers,
-            command_limits: COMMAND_LIMITS,
+            client_buffers,
+            command_limits: AUTHENTICATED_COMMAND_LIMITS,
             http_request_count: 0.into(),
             config: config.clone(),
-            stats: InfoStats::new(env.clock.monotonic()),
+            info_stats: InfoStats::new(env.clock.monotonic()),
         };
-        Self { shared: Arc::new(shared), env }
+        Self { server_state: Arc::new(shared), env }
     }
 
     /// Starts the background tasks, and accepts connections until `stopping` is canceled.
     pub async fn serve(self, mut listener: RedisListener, stopping: CancellationToken) {
-        let receive = stopping.clone().run_until_cancelled_owned(receive_broadcasts(self.shared.clone()));
+        let receive =
+            stopping.clone().run_until_cancelled_owned(receive_pubsub_broadcasts(self.server_state.clone()));
         self.env.spawn.spawn("redis.broadcasts", Box::pin(async { receive.await.unwrap_or_default() }));
-        let keys = self.shared.key_service.clone();
-        let switch =
+        let keys = self.server_state.key_service.clone();
+        let format_upgrade =
             stopping.clone().run_until_cancelled_owned(async move { keys.upgrade_data_format().await });
-        self.env.spawn.spawn("redis.format", Box::pin(async { switch.await.unwrap_or_default() }));
-        self.env
-            .spawn
-            .spawn("redis.expiries", Box::pin(run_maintenance_loop(self.shared.clone(), stopping.clone())));
+        self.env.spawn.spawn("redis.format", Box::pin(async { format_upgrade.await.unwrap_or_default() }));
+        self.env.spawn.spawn(
+            "redis.expiries",
+            Box::pin(run_maintenance_loop(self.server_state.clone(), stopping.clone())),
+        );
         self.run_accept_loop(&mut listener, &stopping).await;
     }
 
     async fn run_accept_loop(&self, listener: &mut RedisListener, stopping: &CancellationToken) {
         let mut disconnect = stopping.child_token();
         let mut was_ready = false;
-        let mut readiness_checks = tokio::time::interval(READINESS_INTERVAL);
+        let mut readiness_checks = tokio::time::interval(READINESS_CHECK_INTERVAL);
         readiness_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut id = 0;
         loop {
@@ -114,12 +119,12 @@ impl RedisServer {
                 _ = readiness_checks.tick() => None,
                 incoming = listener.accept() => {
                     if incoming.is_none() {
-                        self.shared.report_rejection("");
+                        self.server_state.report_rejected_connection("");
                     }
                     incoming
                 }
             };
-            let is_ready = self.shared.check_ready().is_ok();
+            let is_ready = self.server_state.check_ready().is_ok();
             // Disconnect all clients when the node stops being ready, because clients and load balancers fail
             // over only when they reconnect.
             if was_ready && !is_ready {
@@ -134,7 +139,7 @@ impl RedisServer {
     }
 
     fn spawn_connection(&self, incoming: IncomingConnection, id: i64, disconnect: CancellationToken) {
-        let shared = self.shared.clone();
+        let shared = self.server_state.clone();
         let serve = async move {
             let counters = shared.key_service.counters().redis();
             counters.record_connection_opened();
@@ -148,11 +153,13 @@ impl RedisServer {
 }
 
 /// Delivers pub/sub messages from other nodes to this node's subscribers.
-async fn receive_broadcasts(shared: Arc<SharedState>) {
-    let mut broadcasts = shared.key_service.replication().broadcasts();
+async fn receive_pubsub_broadcasts(shared: Arc<SharedServerState>) {
+    let mut broadcasts = shared.key_service.replication().subscribe_to_broadcasts();
     loop {
         match broadcasts.recv().await {
-            Ok(queued) => shared.channels.handle_broadcast(queued.broadcast, &shared.namespaces),
+            Ok(queued) => {
+                shared.pubsub_broker.handle_broadcast(queued.broadcast, &shared.namespace_by_database)
+            }
             // Pub/sub delivers at most once, so missed messages stay lost.
             Err(RecvError::Lagged(_)) => {}
             Err(RecvError::Closed) => return,
@@ -160,12 +167,12 @@ async fn receive_broadcasts(shared: Arc<SharedState>) {
     }
 }
 
-async fn run_maintenance_loop(shared: Arc<SharedState>, stopping: CancellationToken) {
+async fn run_maintenance_loop(shared: Arc<SharedServerState>, stopping: CancellationToken) {
     let internal_client = ClientContext::new(shared.clone(), shared.key_service.internal_caller());
     while stopping.run_until_cancelled(tokio::time::sleep(MAINTENANCE_INTERVAL)).await.is_some() {
-        shared.channels.tick();
-        let families = shared.key_families.lock().largest_families();
-        shared.key_service.counters().redis().set_unprotected_families(families);
-        shared.key_events.emit_expired(&internal_client).await;
+        shared.pubsub_broker.advance_timers();
+        let families = shared.key_family_counter.lock().largest_families();
+        shared.key_service.counters().redis().set_prefixes_without_logout_rule(families);
+        shared.key_event_notifier.emit_expired_events(&internal_client).await;
     }
 }

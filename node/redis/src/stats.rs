@@ -9,14 +9,14 @@ use sojourn_service::access::Role;
 use sojourn_service::service::Permit;
 use sojourn_service::service::keys::KeyCount;
 
-use super::client::SharedState;
+use super::client::SharedServerState;
 
 /// The minimum time for which the key counts in the `INFO` reply are cached. Caching avoids frequent
 /// recounts, because many clients send `INFO` each time they connect.
-const COUNTS_TTL_MIN: Duration = Duration::from_millis(900);
+const KEY_COUNT_CACHE_TTL_MIN: Duration = Duration::from_millis(900);
 /// The ratio between the time for which key counts are cached and the time that it took to count the keys.
 /// With a ratio of 20, the node spends at most 5% of its time counting.
-const COUNTS_TTL_FACTOR: u32 = 20;
+const CACHE_TTL_TO_COUNT_TIME_RATIO: u32 = 20;
 
 /// The key counts by database number.
 type KeyCounts = BTreeMap<usize, KeyCount>;
@@ -24,40 +24,45 @@ type KeyCounts = BTreeMap<usize, KeyCount>;
 pub(super) struct InfoStats {
     /// The server's start time on the monotonic clock.
     pub(super) started_at: Duration,
-    key_counts: Mutex<KeyCounts>,
+    cached_key_counts: Mutex<KeyCounts>,
     /// The monotonic time at which the cached key counts expire. The request that recounts the keys holds
     /// this lock, so that only one recount runs at a time.
-    refresh_at: tokio::sync::Mutex<Duration>,
+    next_refresh_at: tokio::sync::Mutex<Duration>,
 }
 
 impl InfoStats {
     pub(super) fn new(started_at: Duration) -> Self {
-        Self { started_at, key_counts: Mutex::default(), refresh_at: tokio::sync::Mutex::default() }
+        Self {
+            started_at,
+            cached_key_counts: Mutex::default(),
+            next_refresh_at: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Returns the cached key counts, and refreshes them first if they have expired. Returns the old counts
     /// if another request is refreshing them, or if the refresh fails.
-    pub(super) async fn key_counts(&self, shared: &SharedState) -> KeyCounts {
+    pub(super) async fn key_counts(&self, shared: &SharedServerState) -> KeyCounts {
         let clock = &shared.env.clock;
         let start = clock.monotonic();
-        if let Ok(mut refresh_at) = self.refresh_at.try_lock()
+        if let Ok(mut refresh_at) = self.next_refresh_at.try_lock()
             && start >= *refresh_at
         {
             if let Ok(counts) = count_keys(shared).await {
-                *self.key_counts.lock() = counts;
+                *self.cached_key_counts.lock() = counts;
             }
-            *refresh_at =
-                start + COUNTS_TTL_MIN.max(clock.monotonic().saturating_sub(start) * COUNTS_TTL_FACTOR);
+            *refresh_at = start
+                + KEY_COUNT_CACHE_TTL_MIN
+                    .max(clock.monotonic().saturating_sub(start) * CACHE_TTL_TO_COUNT_TIME_RATIO);
         }
-        self.key_counts.lock().clone()
+        self.cached_key_counts.lock().clone()
     }
 }
 
-async fn count_keys(shared: &SharedState) -> Result<KeyCounts, Failure> {
+async fn count_keys(shared: &SharedServerState) -> Result<KeyCounts, Failure> {
     let caller = shared.key_service.internal_caller();
     let in_use = shared.key_service.sample_namespaces().await?;
     let mut counts = KeyCounts::new();
-    for (database, namespace) in shared.namespaces.iter().enumerate() {
+    for (database, namespace) in shared.namespace_by_database.iter().enumerate() {
         if database == 0 || in_use.contains(namespace) {
             let permit = Permit::acquire(&caller, "info", Role::Read, namespace)?;
             counts.insert(database, shared.key_service.estimate_key_count(&permit).await?);

@@ -11,12 +11,12 @@ use tokio::sync::Notify;
 
 use super::Consistency;
 use super::core::Message;
-use super::quorum::{QuorumTally, Quorums};
+use super::quorum::{QuorumRequirements, QuorumTally};
 
 /// The maximum number of writes whose replica confirmations are kept while no request waits for them. A
 /// confirmation may arrive before the request starts waiting, and a caller may wait again for a higher
 /// consistency level.
-const UNAWAITED_WRITES_MAX: usize = 16_384;
+const TRACKED_WRITES_WITHOUT_WAITER_MAX: usize = 16_384;
 
 /// The error for a write that too few replicas confirmed in time. The write is not rolled back, and continues
 /// to replicate.
@@ -36,29 +36,29 @@ pub(super) type WriteId = (Partition, Origin, u64);
 
 /// Tracks which replicas have confirmed syncing each of this node's writes to disk.
 #[derive(Default)]
-pub struct Acks {
-    inner: Mutex<AcksState>,
+pub struct ConfirmationTracker {
+    state: Mutex<ConfirmationTrackerState>,
 }
 
 #[derive(Default)]
-struct AcksState {
-    writes: BTreeMap<WriteId, WriteConfirmations>,
+struct ConfirmationTrackerState {
+    confirmations_by_write: BTreeMap<WriteId, WriteConfirmations>,
     /// The writes to evict first, oldest first. Each was added while no request was waiting for it, but a
     /// request may have started waiting since.
-    unawaited_writes: VecDeque<WriteId>,
+    eviction_queue: VecDeque<WriteId>,
     /// The version of the newest layout (assignment of partitions to nodes) that each replica has reported
     /// knowing.
-    layout_versions: BTreeMap<ReplicaId, u64>,
+    layout_version_by_replica: BTreeMap<ReplicaId, u64>,
 }
 
 #[derive(Default)]
 struct WriteConfirmations {
     confirmed_by: BTreeSet<ReplicaId>,
-    changed: Arc<Notify>,
+    confirmation_notifier: Arc<Notify>,
     waiter_count: usize,
 }
 
-impl Acks {
+impl ConfirmationTracker {
     /// Updates the tracker from a peer's message, if the message confirms writes or reports the peer's layout
     /// version. Ignores confirmations of writes that this node made in a different run than `me`.
     pub fn record_message(&self, me: Origin, from: ReplicaId, message: &Message) {
@@ -76,7 +76,7 @@ impl Acks {
     ///
     /// # Errors
     /// Returns `AckShortfall` if too few replicas confirm the write within `timeout`.
-    pub async fn wait_level(
+    pub async fn wait_for_consistency_level(
         &self,
         partition: Partition,
         dot: Dot,
@@ -85,13 +85,13 @@ impl Acks {
         timeout: Duration,
     ) -> Result<(), AckShortfall> {
         let me = dot.origin.replica;
-        let quorums = |membership: &Membership| Quorums::new(level, me, membership, partition);
+        let quorums = |membership: &Membership| QuorumRequirements::new(level, me, membership, partition);
         self.wait_for_quorums(partition, dot, me, membership, quorums, timeout).await
     }
 
     /// Records that replica `from` has synced the given writes of `origin` to disk.
     fn record_confirmations(&self, from: ReplicaId, origin: Origin, dots: &[(Partition, u64)]) {
-        let mut inner = self.inner.lock();
+        let mut inner = self.state.lock();
         for (partition, seq) in dots {
             inner.add_confirmation((*partition, origin, *seq), from);
         }
@@ -99,8 +99,8 @@ impl Acks {
 
     /// Records that replica `from` knows this `version` of the layout (assignment of partitions to nodes).
     fn record_layout_version(&self, from: ReplicaId, version: u64) {
-        let mut inner = self.inner.lock();
-        let known = inner.layout_versions.entry(from).or_default();
+        let mut inner = self.state.lock();
+        let known = inner.layout_version_by_replica.entry(from).or_default();
         *known = version.max(*known);
     }
 
@@ -115,26 +115,27 @@ impl Acks {
         dot: Dot,
         me: ReplicaId,
         mut membership: MembershipWatch,
-        quorums: impl Fn(&Membership) -> Option<Quorums>,
+        quorums: impl Fn(&Membership) -> Option<QuorumRequirements>,
         timeout: Duration,
     ) -> Result<(), AckShortfall> {
         let write = (partition, dot.origin, dot.seq);
         let waiter = WaiterGuard::new(self, write, me);
         let tally = |membership: &Membership| {
-            quorums(membership)
-                .map_or_else(QuorumTally::default, |quorums| self.tally(Some(write), &quorums, |_| false))
+            quorums(membership).map_or_else(QuorumTally::default, |quorums| {
+                self.count_confirmations(Some(write), &quorums, |_| false)
+            })
         };
         let mut last_tally = QuorumTally::default();
         let quorum_reached = async {
             loop {
-                let changed = waiter.changed.notified();
+                let changed = waiter.confirmation_notifier.notified();
                 tokio::pin!(changed);
                 // Register for the notification before counting, so that no confirmation is missed in
                 // between.
                 changed.as_mut().enable();
                 let current = membership.borrow_and_update().clone();
                 last_tally = tally(&current);
-                if last_tally.missing.is_empty() {
+                if last_tally.missing_count_by_region.is_empty() {
                     return;
                 }
                 // A new layout can change the quorums, or make a confirmation count that did not count
@@ -146,21 +147,30 @@ impl Acks {
             }
         };
         let outcome = tokio::time::timeout(timeout, quorum_reached).await;
-        outcome.map_err(|_| AckShortfall { reached: last_tally.reached, missing: last_tally.missing })
+        outcome.map_err(|_| AckShortfall {
+            reached: last_tally.responded_count_by_region,
+            missing: last_tally.missing_count_by_region,
+        })
     }
 
     /// Counts the replicas that have confirmed `write`, or for which `is_known_to_hold` returns true.
-    pub(super) fn tally(
+    pub(super) fn count_confirmations(
         &self,
         write: Option<WriteId>,
-        quorums: &Quorums,
+        quorums: &QuorumRequirements,
         is_known_to_hold: impl Fn(ReplicaId) -> bool,
     ) -> QuorumTally {
-        let inner = self.inner.lock();
-        let by = write.and_then(|write| inner.writes.get(&write)).map(|confirmed| &confirmed.confirmed_by);
-        let has_write =
-            |replica: ReplicaId| by.is_some_and(|by| by.contains(&replica)) || is_known_to_hold(replica);
-        quorums.tally(has_write, |replica| inner.layout_versions.get(&replica).copied().unwrap_or_default())
+        let inner = self.state.lock();
+        let confirmed_replicas = write
+            .and_then(|write| inner.confirmations_by_write.get(&write))
+            .map(|confirmed| &confirmed.confirmed_by);
+        let has_write = |replica: ReplicaId| {
+            confirmed_replicas.is_some_and(|confirmed_replicas| confirmed_replicas.contains(&replica))
+                || is_known_to_hold(replica)
+        };
+        quorums.count_responses(has_write, |replica| {
+            inner.layout_version_by_replica.get(&replica).copied().unwrap_or_default()
+        })
     }
 
     /// Returns whether `write` can still reach `quorums`, assuming that every replica for which `may_confirm`
@@ -168,36 +178,40 @@ impl Acks {
     pub(super) fn can_reach_quorums(
         &self,
         write: WriteId,
-        quorums: &Quorums,
+        quorums: &QuorumRequirements,
         may_confirm: impl Fn(ReplicaId) -> bool,
     ) -> bool {
-        let inner = self.inner.lock();
-        let by = inner.writes.get(&write).map(|confirmed| &confirmed.confirmed_by);
-        let may_have = |replica| by.is_some_and(|by| by.contains(&replica)) || may_confirm(replica);
+        let inner = self.state.lock();
+        let confirmed_replicas =
+            inner.confirmations_by_write.get(&write).map(|confirmed| &confirmed.confirmed_by);
+        let may_have = |replica| {
+            confirmed_replicas.is_some_and(|confirmed_replicas| confirmed_replicas.contains(&replica))
+                || may_confirm(replica)
+        };
         // Ignore layout versions. A replica with a newer layout will count as soon as this node learns that
         // layout.
-        quorums.tally(may_have, |_| 0).missing.is_empty()
+        quorums.count_responses(may_have, |_| 0).missing_count_by_region.is_empty()
     }
 }
 
-impl AcksState {
+impl ConfirmationTrackerState {
     fn add_confirmation(&mut self, write: WriteId, from: ReplicaId) {
-        let unclaimed = &mut self.unawaited_writes;
-        let confirmed = self.writes.entry(write).or_insert_with(|| {
-            unclaimed.push_back(write);
+        let eviction_queue = &mut self.eviction_queue;
+        let confirmed = self.confirmations_by_write.entry(write).or_insert_with(|| {
+            eviction_queue.push_back(write);
             WriteConfirmations::default()
         });
         confirmed.confirmed_by.insert(from);
-        confirmed.changed.notify_waiters();
-        self.evict_oldest_unawaited();
+        confirmed.confirmation_notifier.notify_waiters();
+        self.evict_oldest_writes_without_waiter();
     }
 
-    fn evict_oldest_unawaited(&mut self) {
-        while self.unawaited_writes.len() > UNAWAITED_WRITES_MAX {
-            let Some(oldest) = self.unawaited_writes.pop_front() else { return };
+    fn evict_oldest_writes_without_waiter(&mut self) {
+        while self.eviction_queue.len() > TRACKED_WRITES_WITHOUT_WAITER_MAX {
+            let Some(oldest) = self.eviction_queue.pop_front() else { return };
             // A write that has a waiter only leaves the queue. Its last waiter queues it again when dropped.
-            if self.writes.get(&oldest).is_some_and(|confirmed| confirmed.waiter_count == 0) {
-                self.writes.remove(&oldest);
+            if self.confirmations_by_write.get(&oldest).is_some_and(|confirmed| confirmed.waiter_count == 0) {
+                self.confirmations_by_write.remove(&oldest);
             }
         }
     }
@@ -205,40 +219,59 @@ impl AcksState {
 
 /// A guard that keeps a write's confirmations from being evicted while a request waits for them.
 struct WaiterGuard<'a> {
-    acks: &'a Acks,
+    tracker: &'a ConfirmationTracker,
     write: WriteId,
-    changed: Arc<Notify>,
+    confirmation_notifier: Arc<Notify>,
 }
 
 impl<'a> WaiterGuard<'a> {
-    fn new(acks: &'a Acks, write: WriteId, me: ReplicaId) -> Self {
-        let mut inner = acks.inner.lock();
-        let confirmed = inner.writes.entry(write).or_default();
+    fn new(tracker: &'a ConfirmationTracker, write: WriteId, me: ReplicaId) -> Self {
+        let mut inner = tracker.state.lock();
+        let confirmed = inner.confirmations_by_write.entry(write).or_default();
         confirmed.waiter_count += 1;
         // The node that accepted the write counts as one of its replicas.
         confirmed.confirmed_by.insert(me);
-        Self { acks, write, changed: confirmed.changed.clone() }
+        Self { tracker, write, confirmation_notifier: confirmed.confirmation_notifier.clone() }
     }
 }
 
 impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
-        let mut inner = self.acks.inner.lock();
-        if let Some(confirmed) = inner.writes.get_mut(&self.write) {
+        let mut inner = self.tracker.state.lock();
+        if let Some(confirmed) = inner.confirmations_by_write.get_mut(&self.write) {
             confirmed.waiter_count -= 1;
             if confirmed.waiter_count == 0 {
-                inner.unawaited_writes.push_back(self.write);
-                inner.evict_oldest_unawaited();
+                inner.eviction_queue.push_back(self.write);
+                inner.evict_oldest_writes_without_waiter();
             }
         }
     }
 }
 
-impl Acks {
+impl ConfirmationTracker {
     #[deprecated(note = "renamed to `record_message`")]
     #[doc(hidden)]
     pub fn hear(&self, me: Origin, from: ReplicaId, message: &Message) {
         self.record_message(me, from, message)
+    }
+}
+
+#[deprecated(note = "renamed to `ConfirmationTracker`")]
+#[doc(hidden)]
+pub type Acks = ConfirmationTracker;
+
+impl ConfirmationTracker {
+    #[deprecated(note = "renamed to `wait_for_consistency_level`")]
+    #[doc(hidden)]
+    pub async fn wait_level(
+        &self,
+        partition: Partition,
+        dot: Dot,
+        level: Consistency,
+        membership: MembershipWatch,
+        timeout: Duration,
+    ) -> Result<(), AckShortfall> {
+        self.wait_for_consistency_level(partition, dot, level, membership, timeout).await
     }
 }
 
@@ -261,24 +294,25 @@ mod tests {
         membership_with_layout(layout)
     }
 
-    async fn wait_for_level(acks: &Acks, level: Consistency) -> Result<(), AckShortfall> {
+    async fn wait_for_level(acks: &ConfirmationTracker, level: Consistency) -> Result<(), AckShortfall> {
         let (_sender, watch) = watch::channel(Arc::new(two_region_membership()));
         wait_with_membership(acks, level, watch).await
     }
 
     async fn wait_with_membership(
-        acks: &Acks,
+        acks: &ConfirmationTracker,
         level: Consistency,
         watch: MembershipWatch,
     ) -> Result<(), AckShortfall> {
         let timeout = Duration::from_secs(1);
-        let quorums = |membership: &Membership| Quorums::new(level, ReplicaId(1), membership, Partition(0));
+        let quorums =
+            |membership: &Membership| QuorumRequirements::new(level, ReplicaId(1), membership, Partition(0));
         acks.wait_for_quorums(Partition(0), WRITE_DOT, ReplicaId(1), watch, quorums, timeout).await
     }
 
     #[tokio::test(start_paused = true)]
     async fn confirmation_under_newer_layout_counts_once_layout_is_known() {
-        let acks = Acks::default();
+        let acks = ConfirmationTracker::default();
         acks.record_layout_version(ReplicaId(2), 4);
         acks.record_confirmations(ReplicaId(2), ORIGIN, &[(Partition(0), 9)]);
         let (sender, watch) = watch::channel(Arc::new(two_region_membership()));
@@ -295,7 +329,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_consistency_level_requires_its_replica_count() {
-        let acks = Acks::default();
+        let acks = ConfirmationTracker::default();
         assert_eq!(wait_for_level(&acks, Consistency::LocalOne).await, Ok(()));
         let missing = |error: AckShortfall| error.missing.into_iter().collect::<Vec<_>>();
         let region_count = |region: &str, count| (region.to_owned(), count);
@@ -310,7 +344,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn confirmations_count_before_and_during_wait() {
-        let acks = Acks::default();
+        let acks = ConfirmationTracker::default();
         let confirm = |from, seq| acks.record_confirmations(ReplicaId(from), ORIGIN, &[(Partition(0), seq)]);
         confirm(2, 9);
         confirm(4, 9);
@@ -325,7 +359,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn confirmations_are_kept_for_second_wait() {
-        let acks = Acks::default();
+        let acks = ConfirmationTracker::default();
         acks.record_confirmations(ReplicaId(2), ORIGIN, &[(Partition(0), 9)]);
         assert_eq!(wait_for_level(&acks, Consistency::LocalQuorum).await, Ok(()));
         assert_eq!(wait_for_level(&acks, Consistency::All).await.unwrap_err().reached["eu"], 2);
@@ -333,14 +367,14 @@ mod tests {
 
     #[test]
     fn unawaited_confirmations_are_bounded() {
-        let acks = Acks::default();
-        for seq in 0..2 * UNAWAITED_WRITES_MAX as u64 {
+        let acks = ConfirmationTracker::default();
+        for seq in 0..2 * TRACKED_WRITES_WITHOUT_WAITER_MAX as u64 {
             acks.record_confirmations(ReplicaId(2), ORIGIN, &[(Partition(0), seq)]);
         }
-        let inner = acks.inner.lock();
+        let inner = acks.state.lock();
         assert_eq!(
-            (inner.writes.len(), inner.unawaited_writes.len()),
-            (UNAWAITED_WRITES_MAX, UNAWAITED_WRITES_MAX)
+            (inner.confirmations_by_write.len(), inner.eviction_queue.len()),
+            (TRACKED_WRITES_WITHOUT_WAITER_MAX, TRACKED_WRITES_WITHOUT_WAITER_MAX)
         );
     }
 }

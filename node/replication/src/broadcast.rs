@@ -9,7 +9,7 @@ use sojourn_model::session::ReplicaId;
 use sojourn_proto::replication::v1 as pb;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 
-use super::driver::{Replication, Shared};
+use super::driver::{Replication, ReplicationContext};
 
 /// The maximum number of pub/sub messages in each of the two queues, outgoing and incoming. Messages are lost
 /// when a queue overflows.
@@ -17,7 +17,7 @@ const QUEUED_MESSAGES_MAX: usize = 4_096;
 /// The maximum size of each of the two pub/sub queues, outgoing and incoming, in bytes.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of messages in one broadcast request.
-const BATCH_MESSAGES_MAX: usize = 256;
+const MESSAGES_PER_REQUEST_MAX: usize = 256;
 /// Timeout for one broadcast request to a peer. The next request waits until this one has finished, which
 /// keeps messages in order.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,7 +43,7 @@ pub enum Broadcast {
 impl Broadcast {
     /// The maximum combined size of a message and its channel name, in bytes. It leaves space for framing
     /// within the 4 MiB that every node accepts in one gRPC message.
-    pub const BYTES_MAX: usize = 4_000_000;
+    pub const MESSAGE_BYTES_MAX: usize = 4_000_000;
 }
 
 /// A queued broadcast, which counts against its queue's byte limit until it is dropped.
@@ -98,7 +98,7 @@ impl BroadcastQueues {
 
     /// Delivers a peer's broadcasts to the local subscribers. Drops those that exceed the incoming byte
     /// budget.
-    pub(super) fn deliver_incoming(&self, request: pb::BroadcastRequest) {
+    pub(super) fn deliver_to_local_subscribers(&self, request: pb::BroadcastRequest) {
         let messages =
             request.messages.into_iter().map(|pb::ChannelMessage { channel, message, namespace }| {
                 Broadcast::Message { namespace, channel, message }
@@ -117,7 +117,7 @@ impl Replication {
     /// Queues a broadcast for all connected peers, which receive broadcasts in order. Drops the broadcast if
     /// the queue is full.
     pub fn broadcast(&self, broadcast: Broadcast) {
-        let BroadcastQueues { outgoing, outgoing_byte_budget, .. } = &self.shared.broadcasts;
+        let BroadcastQueues { outgoing, outgoing_byte_budget, .. } = &self.context.broadcast_queues;
         if QueuedBroadcast::new(broadcast, outgoing_byte_budget)
             .is_none_or(|queued| outgoing.try_send(queued).is_err())
         {
@@ -127,23 +127,23 @@ impl Replication {
 
     /// Subscribes to the broadcasts that other nodes send.
     #[must_use]
-    pub fn broadcasts(&self) -> broadcast::Receiver<QueuedBroadcast> {
-        self.shared.broadcasts.incoming.subscribe()
+    pub fn subscribe_to_broadcasts(&self) -> broadcast::Receiver<QueuedBroadcast> {
+        self.context.broadcast_queues.incoming.subscribe()
     }
 }
 
-impl Shared {
+impl ReplicationContext {
     /// Sends queued broadcasts to all connected peers until replication shuts down.
     pub(super) async fn send_broadcasts(self: Arc<Self>, mut queue: mpsc::Receiver<QueuedBroadcast>) {
         let mut batch = Vec::new();
         while self
             .shutdown_token
-            .run_until_cancelled(queue.recv_many(&mut batch, BATCH_MESSAGES_MAX))
+            .run_until_cancelled(queue.recv_many(&mut batch, MESSAGES_PER_REQUEST_MAX))
             .await
             .is_some()
         {
-            for mut request in into_requests(batch.iter().map(|queued| queued.broadcast.clone())) {
-                request.caller = Some(self.caller());
+            for mut request in group_into_requests(batch.iter().map(|queued| queued.broadcast.clone())) {
+                request.caller = Some(self.caller_identity());
                 let sends = self
                     .linked_peers()
                     .into_iter()
@@ -155,8 +155,8 @@ impl Shared {
     }
 
     async fn send_broadcast_request(&self, peer: ReplicaId, request: pb::BroadcastRequest) {
-        let Some(node) = self.member(peer) else { return };
-        let mut client = self.client(&node);
+        let Some(node) = self.find_member(peer) else { return };
+        let mut client = self.replication_client(&node);
         let response = tokio::time::timeout(REQUEST_TIMEOUT, client.broadcast(request)).await;
         if !matches!(response, Ok(Ok(_))) {
             // Nodes of older releases do not implement this RPC, so a failure is only logged at debug level.
@@ -166,7 +166,7 @@ impl Shared {
 }
 
 /// Groups broadcasts, in order, into requests that each stay within the gRPC message size limit.
-fn into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::BroadcastRequest> {
+fn group_into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::BroadcastRequest> {
     let mut requests = Vec::new();
     let mut request = pb::BroadcastRequest::default();
     let mut request_bytes = 0;
@@ -176,7 +176,7 @@ fn into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::Broadca
             continue;
         };
         let bytes = channel.len() + message.len();
-        if request_bytes + bytes > Broadcast::BYTES_MAX {
+        if request_bytes + bytes > Broadcast::MESSAGE_BYTES_MAX {
             requests.push(std::mem::take(&mut request));
             request_bytes = 0;
         }
@@ -187,6 +187,14 @@ fn into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::Broadca
     requests
 }
 
+impl Replication {
+    #[deprecated(note = "renamed to `subscribe_to_broadcasts`")]
+    #[doc(hidden)]
+    pub fn broadcasts(&self) -> broadcast::Receiver<QueuedBroadcast> {
+        self.subscribe_to_broadcasts()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use prost::Message as _;
@@ -195,14 +203,14 @@ mod tests {
 
     #[test]
     fn requests_fit_link_message_limit_and_preserve_order() {
-        let small = vec![Broadcast::BYTES_MAX / BATCH_MESSAGES_MAX; BATCH_MESSAGES_MAX];
-        let sizes = [&[1, Broadcast::BYTES_MAX], &small[..], &[3 << 20, 2 << 20, 2]].concat();
+        let small = vec![Broadcast::MESSAGE_BYTES_MAX / MESSAGES_PER_REQUEST_MAX; MESSAGES_PER_REQUEST_MAX];
+        let sizes = [&[1, Broadcast::MESSAGE_BYTES_MAX], &small[..], &[3 << 20, 2 << 20, 2]].concat();
         let message = |size: &usize| Broadcast::Message {
             namespace: "n".repeat(64),
             channel: Bytes::new(),
             message: vec![0; *size].into(),
         };
-        let requests = into_requests(sizes.iter().map(message));
+        let requests = group_into_requests(sizes.iter().map(message));
         assert_eq!(requests.len(), 5);
         assert!(requests.iter().all(|request| request.encoded_len() < 4 << 20));
         let sent = requests.iter().flat_map(|request| &request.messages);

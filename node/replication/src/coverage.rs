@@ -8,9 +8,9 @@ use sojourn_model::session::epoch::covers;
 use sojourn_model::session::{Origin, Partition, ReplicaId, VersionVector};
 
 use super::Consistency;
-use super::acks::{Acks, WriteId};
-use super::driver::{Replication, Shared};
-use super::quorum::Quorums;
+use super::acks::{ConfirmationTracker, WriteId};
+use super::driver::{Replication, ReplicationContext};
+use super::quorum::QuorumRequirements;
 
 /// The replication progress of a set of writes, by region name.
 pub type Coverage = BTreeMap<String, RegionCoverage>;
@@ -31,29 +31,29 @@ impl Replication {
     /// Returns, for each region, how many replicas are known to have all writes in `vector`. A replica counts
     /// if it has confirmed syncing them, or has reported having them on a link that is still open.
     #[must_use]
-    pub fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
-        let membership = self.shared.membership();
-        self.shared.coverage_for_membership(&membership, partition, vector)
+    pub fn replica_coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
+        let membership = self.context.membership();
+        self.context.replica_coverage_under_membership(&membership, partition, vector)
     }
 
     /// Waits until the writes in `vector` have reached enough replicas for `is_wanted` to return `true`, or
     /// until `timeout` expires. In both cases, returns how many replicas in each region have the writes.
-    pub async fn wait_coverage(
+    pub async fn wait_for_replica_coverage(
         &self,
         partition: Partition,
         vector: &VersionVector,
         is_wanted: &(dyn Fn(&Coverage) -> bool + Sync),
         timeout: Duration,
     ) -> Coverage {
-        let mut membership = self.shared.membership.clone();
+        let mut membership = self.context.membership.clone();
         let coverage_reached = async {
             loop {
-                let changed = self.shared.peer_state_changed.notified();
+                let changed = self.context.peer_state_notifier.notified();
                 tokio::pin!(changed);
                 // Register for the notification before checking, so that no update is missed in between.
                 changed.as_mut().enable();
                 let current = membership.borrow_and_update().clone();
-                if is_wanted(&self.shared.coverage_for_membership(&current, partition, vector)) {
+                if is_wanted(&self.context.replica_coverage_under_membership(&current, partition, vector)) {
                     return;
                 }
                 tokio::select! {
@@ -64,7 +64,7 @@ impl Replication {
         };
         // A timeout is not an error: the caller gets the partial coverage.
         let _ = tokio::time::timeout(timeout, coverage_reached).await;
-        self.coverage(partition, vector)
+        self.replica_coverage(partition, vector)
     }
 
     /// Returns how recent this node's copy of `partition` is, by region. Each value is the last monotonic
@@ -72,49 +72,57 @@ impl Replication {
     /// of those replicas has not reported yet.
     #[must_use]
     pub fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
-        let now = self.shared.env.clock.monotonic();
-        self.shared.state.lock().core.fresh_as_of(partition, now, &*self.shared.replica)
+        let now = self.context.env.clock.monotonic();
+        self.context.state.lock().core.fresh_as_of(partition, now, &*self.context.local_replica)
     }
 }
 
-impl Shared {
-    fn coverage_for_membership(
+impl ReplicationContext {
+    fn replica_coverage_under_membership(
         &self,
         membership: &Membership,
         partition: Partition,
         vector: &VersionVector,
     ) -> Coverage {
-        let is_stored_locally = covers(&self.replica.vector(partition), vector);
+        let is_stored_locally = covers(&self.local_replica.vector(partition), vector);
         let state = self.state.lock();
-        coverage(self.local_origin, membership, partition, vector, &self.acks, |replica| {
-            if replica == self.local_origin.replica {
-                is_stored_locally
-            } else {
-                state.core.is_known_to_hold(replica, partition, vector)
-            }
-        })
+        compute_replica_coverage(
+            self.local_origin,
+            membership,
+            partition,
+            vector,
+            &self.confirmation_tracker,
+            |replica| {
+                if replica == self.local_origin.replica {
+                    is_stored_locally
+                } else {
+                    state.core.is_peer_known_to_have_entries(replica, partition, vector)
+                }
+            },
+        )
     }
 }
 
 /// Computes, for each region, how many replicas have all writes in `vector`. A replica counts if `acks` has
 /// its confirmation, or if `is_known_to_hold` returns `true` for it.
 #[must_use]
-pub fn coverage(
+pub fn compute_replica_coverage(
     me: Origin,
     membership: &Membership,
     partition: Partition,
     vector: &VersionVector,
-    acks: &Acks,
+    acks: &ConfirmationTracker,
     is_known_to_hold: impl Fn(ReplicaId) -> bool,
 ) -> Coverage {
-    let Some(quorums) = Quorums::new(Consistency::All, me.replica, membership, partition) else {
+    let Some(quorums) = QuorumRequirements::new(Consistency::All, me.replica, membership, partition) else {
         return Coverage::new();
     };
-    let tally = acks.tally(single_local_write(me, partition, vector), &quorums, is_known_to_hold);
+    let tally =
+        acks.count_confirmations(as_single_local_write_id(me, partition, vector), &quorums, is_known_to_hold);
     let regions = membership.layout.write_replicas(partition).into_iter().flatten();
     let by_region = regions.filter(|(_, replicas)| !replicas.is_empty()).map(|(name, replicas)| {
-        let holding = tally.reached.get(name).copied().unwrap_or_default();
-        let complete = !tally.missing.contains_key(name)
+        let holding = tally.responded_count_by_region.get(name).copied().unwrap_or_default();
+        let complete = !tally.missing_count_by_region.contains_key(name)
             || sojourn_model::injected_bug!(ReceiptOfAMajority) && 2 * holding > replicas.len();
         (name.clone(), RegionCoverage { holding, replicas: replicas.len(), complete })
     });
@@ -123,8 +131,41 @@ pub fn coverage(
 
 /// Returns the ID of the write in `vector`, if the vector has exactly one entry and `me` made that write.
 /// Returns `None` otherwise, because this node tracks confirmations only for its own writes.
-fn single_local_write(me: Origin, partition: Partition, vector: &VersionVector) -> Option<WriteId> {
+fn as_single_local_write_id(me: Origin, partition: Partition, vector: &VersionVector) -> Option<WriteId> {
     let mut dots = vector.dots.iter();
     let (origin, seq) = dots.next()?;
     (dots.next().is_none() && *origin == me).then_some((partition, *origin, *seq))
+}
+
+#[deprecated(note = "renamed to `compute_replica_coverage`")]
+#[doc(hidden)]
+pub fn coverage(
+    me: Origin,
+    membership: &Membership,
+    partition: Partition,
+    vector: &VersionVector,
+    acks: &ConfirmationTracker,
+    is_known_to_hold: impl Fn(ReplicaId) -> bool,
+) -> Coverage {
+    compute_replica_coverage(me, membership, partition, vector, acks, is_known_to_hold)
+}
+
+impl Replication {
+    #[deprecated(note = "renamed to `replica_coverage`")]
+    #[doc(hidden)]
+    pub fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
+        self.replica_coverage(partition, vector)
+    }
+
+    #[deprecated(note = "renamed to `wait_for_replica_coverage`")]
+    #[doc(hidden)]
+    pub async fn wait_coverage(
+        &self,
+        partition: Partition,
+        vector: &VersionVector,
+        is_wanted: &(dyn Fn(&Coverage) -> bool + Sync),
+        timeout: Duration,
+    ) -> Coverage {
+        self.wait_for_replica_coverage(partition, vector, is_wanted, timeout).await
+    }
 }

@@ -22,7 +22,8 @@ use super::config::ReplicationConfig;
 use super::core::{ClockBounds, LocalState};
 use super::driver::Replication;
 use super::replica::{
-    AppliedBatch, Commits, FullState, KeySubscription, NewEntries, Replica, ReplicaError, SyncReports,
+    AppliedBatch, CommittedEntries, FullState, KeySubscription, LocalWriteSubscription, MembershipReporter,
+    Replica, ReplicaError,
 };
 
 impl Replication {
@@ -33,11 +34,11 @@ impl Replication {
         engine: Arc<Engine>,
         membership: MembershipWatch,
         channels: Arc<dyn PeerChannels>,
-        reports: Arc<dyn SyncReports>,
+        reports: Arc<dyn MembershipReporter>,
         config: ReplicationConfig,
         env: Environment,
     ) -> Arc<Self> {
-        Self::start_with(engine, membership, channels, reports, config, env)
+        Self::start_with_replica(engine, membership, channels, reports, config, env)
     }
 }
 
@@ -50,16 +51,16 @@ impl From<EngineError> for ReplicaError {
 /// Adapts the engine's `CommitFeed` to the `LocalWriteSubscription` trait.
 struct CommitFeedAdapter {
     feed: CommitFeed,
-    last_skipped_count: u64,
+    last_skipped_entry_count: u64,
 }
 
 #[async_trait]
-impl Commits for CommitFeedAdapter {
-    async fn next(&mut self) -> NewEntries {
+impl LocalWriteSubscription for CommitFeedAdapter {
+    async fn next(&mut self) -> CommittedEntries {
         let entries = self.feed.next().await;
-        let skipped = self.feed.skipped_count() > self.last_skipped_count;
-        self.last_skipped_count = self.feed.skipped_count();
-        NewEntries { entries, skipped }
+        let skipped = self.feed.skipped_entry_count() > self.last_skipped_entry_count;
+        self.last_skipped_entry_count = self.feed.skipped_entry_count();
+        CommittedEntries { entries, skipped }
     }
 
     async fn urgent(&mut self) {
@@ -76,27 +77,27 @@ impl KeySubscription for KeyFeed {
 
 impl LocalState for Engine {
     fn vector(&self, partition: Partition) -> VersionVector {
-        Self::vector(self, partition)
+        Self::advertised_vector(self, partition)
     }
 
     fn count_missing(&self, partition: Partition, wanted: &VersionVector) -> u64 {
-        Self::count_missing(self, partition, wanted)
+        Self::count_missing_entries(self, partition, wanted)
     }
 
     fn retired_origins(&self, partition: Partition) -> RetiredOrigins {
         Self::retired_origins(self, partition)
     }
 
-    fn synced_block(&self) -> u64 {
-        self.disk_watermark().synced_block
+    fn first_unsynced_block(&self) -> u64 {
+        self.disk_watermark().first_unsynced_block
     }
 
     fn deferred_origins(&self) -> BTreeSet<Origin> {
-        Self::deferred_origins(self)
+        Self::origins_with_deferred_writes(self)
     }
 
     fn seen(&self, partition: Partition) -> VersionVector {
-        Self::highest_received(self, partition)
+        Self::highest_received_seqs(self, partition)
     }
 
     fn gaps(&self) -> Vec<Gap> {
@@ -127,27 +128,30 @@ impl Replica for Engine {
     }
 
     fn release(&self, partitions: Vec<Partition>) {
-        Self::release(self, partitions);
+        Self::release_partitions(self, partitions);
     }
 
     fn clock_bounds(&self) -> ClockBounds {
-        ClockBounds { offset_max_ms: self.config().clock_offset_max_ms, wall_ms_min: self.earlier_wall_ms() }
+        ClockBounds {
+            offset_max_ms: self.config().clock_offset_max_ms,
+            wall_ms_min: self.previous_run_wall_ms(),
+        }
     }
 
     fn set_clock(&self, verdict: ClockVerdict) {
-        Self::set_clock(self, verdict);
+        Self::set_clock_verdict(self, verdict);
     }
 
-    fn commits(&self) -> Box<dyn Commits> {
-        Box::new(CommitFeedAdapter { feed: Self::subscribe_commits(self), last_skipped_count: 0 })
+    fn commits(&self) -> Box<dyn LocalWriteSubscription> {
+        Box::new(CommitFeedAdapter { feed: Self::subscribe_commits(self), last_skipped_entry_count: 0 })
     }
 
     fn partial_keys(&self) -> Box<dyn KeySubscription> {
-        Box::new(Self::subscribe_partial_keys(self))
+        Box::new(Self::subscribe_partial_record_keys(self))
     }
 
     fn idle_keys(&self) -> Box<dyn KeySubscription> {
-        Box::new(Self::subscribe_idle_keys(self))
+        Box::new(Self::subscribe_idle_session_keys(self))
     }
 
     async fn head(&self, key: Key) -> Result<Option<Bytes>, ReplicaError> {
@@ -155,11 +159,11 @@ impl Replica for Engine {
     }
 
     async fn lapse(&self, key: Key, heads: Vec<Bytes>) -> Result<bool, ReplicaError> {
-        Ok(Self::lapse_if_idle(self, key, &heads).await?)
+        Ok(Self::expire_session_if_idle(self, key, &heads).await?)
     }
 
     fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key> {
-        Self::list_partial_keys(self, partition, items_max)
+        Self::list_partial_record_keys(self, partition, items_max)
     }
 
     fn seen_in_records(&self, partition: Partition) -> VersionVector {
@@ -167,7 +171,7 @@ impl Replica for Engine {
     }
 
     async fn apply(&self, entries: Vec<LogEntry>) -> Result<AppliedBatch, ReplicaError> {
-        let applied = Self::apply(self, entries).await?;
+        let applied = Self::apply_remote_entries(self, entries).await?;
         for refused in &applied.refused {
             let partition = refused.partition.0;
             let origin = refused.dot.origin.replica;
@@ -178,11 +182,11 @@ impl Replica for Engine {
     }
 
     async fn forgo(&self, key: Key, vector: &VersionVector) -> Result<bool, ReplicaError> {
-        Ok(Self::abandon_repair(self, key, vector).await?)
+        Ok(Self::abandon_repair_if_deleted(self, key, vector).await?)
     }
 
     async fn synced(&self) -> Result<(), ReplicaError> {
-        Ok(Self::wait_until_synced(self).await?)
+        Ok(Self::wait_until_log_synced(self).await?)
     }
 
     async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage {
@@ -190,19 +194,19 @@ impl Replica for Engine {
     }
 
     fn set_serving_deadline(&self, until: Duration) {
-        Self::set_current_until(self, until);
+        Self::set_caught_up_until(self, until);
     }
 
     fn retire_origins(&self, partition: Partition, floors: RetiredOrigins) {
         Self::retire_origins(self, partition, floors);
     }
 
-    fn check_for_rollback(&self, remembered: DiskWatermark) {
-        Self::check_for_rollback(self, remembered);
+    fn check_for_disk_rollback(&self, remembered: DiskWatermark) {
+        Self::check_for_disk_rollback(self, remembered);
     }
 
     fn throttle_writes(&self, until: Duration) {
-        Self::throttle(self, until);
+        Self::throttle_writes_until(self, until);
     }
 
     async fn merge_states(
@@ -238,10 +242,10 @@ impl Replica for Engine {
         let partition = self.partition(&key);
         // Read the vector before the record, so that the record contains every write that the vector
         // includes.
-        let vector = Self::vector(self, partition);
+        let vector = Self::advertised_vector(self, partition);
         // A rejected or skipped entry may have been the record's only write, so a missing record proves
         // nothing.
-        let may_have_missed = self.has_rejected_or_skipped(partition);
+        let may_have_missed = self.has_rejected_or_skipped_entries(partition);
         let (record, is_lost) = match Self::read(self, key).await {
             Err(EngineError::Refused(StepError::Partial)) => (None, true),
             read => (read?, false),
@@ -263,7 +267,7 @@ impl Replica for Engine {
 }
 
 #[async_trait]
-impl SyncReports for MembershipHandle {
+impl MembershipReporter for MembershipHandle {
     async fn report_synced(&self, layout_version: u64) -> Result<(), ReplicaError> {
         let change = Change::Synced { replica: self.replica_id(), layout_version };
         self.propose(&change).await.map(drop).map_err(|error| ReplicaError(error.to_string()))

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
 use super::driver::Replication;
-use super::request_stream::{BatchingStream, StreamingMethod};
+use super::request_stream::{BatchingStream, StreamingRpc};
 
 /// Handles client requests that another node has forwarded. The handler must not forward them again.
 pub trait ForwardHandler: Send + Sync + 'static {
@@ -55,20 +55,20 @@ impl ForwardError {
     /// Returns whether the request certainly did not run. If so, even a write is safe to retry on another
     /// node.
     #[must_use]
-    pub fn is_unsent(&self) -> bool {
+    pub fn is_safe_to_retry(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::Overloaded(_))
     }
 }
 
 /// Selects the `Forward` RPC, which forwards gRPC clients' requests to another node.
-pub(super) struct ForwardMethod;
+pub(super) struct ForwardRpc;
 
-impl StreamingMethod for ForwardMethod {
+impl StreamingRpc for ForwardRpc {
     type Request = PipelineCall;
     type Response = Reply;
     type Responses = PipelineResponse;
 
-    fn set_id(call: &mut PipelineCall, id: u64) {
+    fn set_request_id(call: &mut PipelineCall, id: u64) {
         call.id = id;
     }
 
@@ -89,8 +89,8 @@ impl Replication {
     /// Returns whether `replica` can decrypt encrypted session IDs in forwarded requests. Returns `false` if
     /// this node has no open link to `replica`.
     #[must_use]
-    pub fn supports_encrypted_ids(&self, replica: ReplicaId) -> bool {
-        self.shared.supports_encrypted_ids(replica)
+    pub fn peer_supports_encrypted_session_ids(&self, replica: ReplicaId) -> bool {
+        self.context.peer_supports_encrypted_session_ids(replica)
     }
 
     /// Forwards a client request to node `to`, which does not forward it again.
@@ -103,16 +103,25 @@ impl Replication {
         let traceparent = traces::current_traceparent().map_or_else(String::new, |trace| trace.to_string());
         // The stream assigns the real request ID.
         let call = PipelineCall { id: 0, timeout_ms, call: Some(call), traceparent };
-        let reply = self.shared.forward_streams.send(&self.shared, to, call, timeout).await?;
-        self.shared.record_response_time(to);
+        let reply =
+            self.context.forwarded_request_streams.send_request(&self.context, to, call, timeout).await?;
+        self.context.record_peer_responded(to);
         Ok(reply)
     }
 }
 
 impl Replication {
-    #[deprecated(note = "renamed to `supports_encrypted_ids`")]
+    #[deprecated(note = "renamed to `peer_supports_encrypted_session_ids`")]
     #[doc(hidden)]
     pub fn opens_sealed_ids(&self, replica: ReplicaId) -> bool {
-        self.supports_encrypted_ids(replica)
+        self.peer_supports_encrypted_session_ids(replica)
+    }
+}
+
+impl ForwardError {
+    #[deprecated(note = "renamed to `is_safe_to_retry`")]
+    #[doc(hidden)]
+    pub fn is_unsent(&self) -> bool {
+        self.is_safe_to_retry()
     }
 }

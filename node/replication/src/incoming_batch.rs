@@ -16,7 +16,7 @@ pub struct IncomingBatch {
     entry_count: u64,
     should_relay: bool,
     /// The IDs of the entries whose writer has asked to be notified once they are synced to disk.
-    dots_to_confirm: BTreeSet<(Partition, Origin, u64)>,
+    writes_to_confirm: BTreeSet<(Partition, Origin, u64)>,
 }
 
 impl IncomingBatch {
@@ -30,16 +30,21 @@ impl IncomingBatch {
         Self {
             entry_count: batch.entries.len() as u64,
             should_relay: batch.relay,
-            dots_to_confirm: needing_confirmation.map(dot).collect(),
+            writes_to_confirm: needing_confirmation.map(dot).collect(),
         }
     }
 
     /// Combines the batch's metadata with the result of applying it. Returns the event for the replication
     /// core, and the IDs of the writes to confirm once the log is synced to disk.
     #[must_use]
-    pub fn finish(self, from: ReplicaId, link: u64, applied: AppliedBatch) -> (Event, Vec<(Partition, Dot)>) {
+    pub fn into_event_and_confirmations(
+        self,
+        from: ReplicaId,
+        link: u64,
+        applied: AppliedBatch,
+    ) -> (Event, Vec<(Partition, Dot)>) {
         let needs_confirmation = |(partition, dot): &(Partition, Dot)| {
-            self.dots_to_confirm.contains(&(*partition, dot.origin, dot.seq))
+            self.writes_to_confirm.contains(&(*partition, dot.origin, dot.seq))
         };
         // Confirm duplicates too, but not entries that the engine rejected or deferred.
         let to_confirm = applied.present.into_iter().filter(needs_confirmation).collect();
@@ -49,9 +54,9 @@ impl IncomingBatch {
 }
 
 impl IncomingBatch {
-    #[deprecated(note = "renamed to `finish`")]
+    #[deprecated(note = "renamed to `into_event_and_confirmations`")]
     #[doc(hidden)]
     pub fn done(self, from: ReplicaId, link: u64, applied: AppliedBatch) -> (Event, Vec<(Partition, Dot)>) {
-        self.finish(from, link, applied)
+        self.into_event_and_confirmations(from, link, applied)
     }
 }

@@ -12,26 +12,26 @@ use tokio::sync::mpsc;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
-use super::driver::{Replication, Shared};
+use super::driver::{Replication, ReplicationContext};
 use super::forward::ForwardError;
-use super::request_stream::{BatchingStream, StreamingMethod};
+use super::request_stream::{BatchingStream, StreamingRpc};
 
 /// Handles the Redis key requests that other nodes forward to this node because it commits the writes for
 /// those keys.
-pub trait KeyHandler: Send + Sync + 'static {
+pub trait RedisKeyRequestHandler: Send + Sync + 'static {
     /// Serves a forwarded request for Redis keys whose writes this node commits.
-    fn handle(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse>;
+    fn handle_key_request(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse>;
 }
 
 /// Selects the `Keys` RPC, which forwards requests for Redis keys to another node.
-pub(super) struct KeysMethod;
+pub(super) struct RedisKeysRpc;
 
-impl StreamingMethod for KeysMethod {
+impl StreamingRpc for RedisKeysRpc {
     type Request = pb::KeyRequest;
     type Response = pb::KeyResponse;
     type Responses = pb::KeyResponses;
 
-    fn set_id(request: &mut pb::KeyRequest, id: u64) {
+    fn set_request_id(request: &mut pb::KeyRequest, id: u64) {
         request.id = id;
     }
 
@@ -50,33 +50,33 @@ impl StreamingMethod for KeysMethod {
 
 impl Replication {
     /// Sends a Redis key request to node `to`, which does not forward it again.
-    pub async fn send_key_request(
+    pub async fn send_redis_key_request(
         &self,
         to: ReplicaId,
         request: pb::KeyRequest,
         timeout: Duration,
     ) -> Result<pb::KeyResponse, ForwardError> {
-        self.shared.key_request_streams.send(&self.shared, to, request, timeout).await
+        self.context.redis_key_request_streams.send_request(&self.context, to, request, timeout).await
     }
 
     /// Sets the handler for incoming Redis key requests. Replication keeps only a weak reference to the
     /// handler.
-    pub fn set_key_handler(&self, handler: &Arc<impl KeyHandler>) {
-        let handler: Arc<dyn KeyHandler> = handler.clone();
-        self.shared.key_handler.get_or_init(|| Arc::downgrade(&handler));
+    pub fn set_redis_key_request_handler(&self, handler: &Arc<impl RedisKeyRequestHandler>) {
+        let handler: Arc<dyn RedisKeyRequestHandler> = handler.clone();
+        self.context.redis_key_request_handler.get_or_init(|| Arc::downgrade(&handler));
     }
 }
 
-impl Shared {
+impl ReplicationContext {
     /// Handles a stream of Redis key requests, and returns the stream of responses.
     ///
     /// At shutdown, the response stream ends only after every accepted request has a response. The sender
     /// therefore knows that the requests without a response did not run.
-    pub(super) fn serve_key_requests(
+    pub(super) fn serve_redis_key_requests(
         &self,
         mut messages: Streaming<pb::KeyRequests>,
     ) -> Result<BoxStream<'static, Result<pb::KeyResponses, Status>>, Status> {
-        let handler = self.key_handler.get().and_then(std::sync::Weak::upgrade);
+        let handler = self.redis_key_request_handler.get().and_then(std::sync::Weak::upgrade);
         let handler = handler.ok_or_else(|| Status::unavailable("this node is starting or shutting down"))?;
         // An unbounded channel is safe, because the sender's `replication.forward_bytes_max` limits the
         // requests in flight.
@@ -94,7 +94,7 @@ impl Shared {
                     () = stopping.cancelled(), if is_open => is_open = false,
                     message = messages.message(), if is_open => match message {
                         Ok(Some(message)) => {
-                            running.extend(message.requests.into_iter().map(|request| handler.clone().handle(request)));
+                            running.extend(message.requests.into_iter().map(|request| handler.clone().handle_key_request(request)));
                         }
                         Ok(None) | Err(_) => is_open = false,
                     },

@@ -22,9 +22,9 @@ pub mod driver;
 mod engine_adapter;
 mod fetch;
 mod forward;
+mod idle_expiry;
 mod incoming_batch;
 mod key_requests;
-mod lapse;
 mod lookup;
 mod quorum;
 mod reachability;
@@ -36,34 +36,39 @@ mod transfer;
 mod varint;
 pub mod vectors;
 
-pub use acks::{AckShortfall, Acks};
+pub use acks::{AckShortfall, ConfirmationTracker};
 pub use broadcast::{Broadcast, QueuedBroadcast};
 pub use config::{ReplicationConfig, ReplicationConfigError};
 pub use consistency::Consistency;
-pub use core::{Handover, PeerState, RegionConnectivity};
-pub use coverage::{Coverage, RegionCoverage, coverage};
+pub use core::{HandoverProgress, PeerState, RegionConnectivity};
+pub use coverage::{Coverage, RegionCoverage, compute_replica_coverage};
 pub use driver::{
-    LinkOrigin, PROTOCOL_VERSION, PeerRejection, Replication, ReplicationServer, SentBytes, caller,
-    check_caller, check_hello, complete_partition_records, hello,
+    LinkIdentity, PROTOCOL_VERSION, PeerRejection, Replication, ReplicationServer, SentBytes,
+    build_caller_identity, build_hello_frame, check_caller, check_hello, repair_partial_records_in_partition,
 };
 pub use fetch::{
-    FetchError, FetchScope, PARTIAL_RECORDS_PER_FETCH_MAX, PeerRecord, ReadShortfall, by_partition,
-    complete_partial_records, decode_fetch_response, nearest_first, read_from_quorum, serve_fetch_request,
+    FetchError, FetchScope, PARTIAL_RECORDS_PER_FETCH_MAX, PeerRecord, ReadShortfall, decode_fetch_response,
+    group_keys_by_partition, read_from_quorum, repair_partial_records, replicas_nearest_first,
+    serve_fetch_request,
 };
 pub use forward::{ForwardError, ForwardHandler};
+pub use idle_expiry::expire_idle_sessions;
 pub use incoming_batch::IncomingBatch;
-pub use key_requests::KeyHandler;
-pub use lapse::lapse_idle;
-pub use lookup::{LookupMiss, Lookups, Peers, PossiblyStaleDenial, ReplicaPoll, check_denial_staleness};
-pub use quorum::required_replicas;
-pub use reachability::{timeout_if_unlinked, wait_acks};
-pub use record_comparison::compare_records;
-pub use region::{Owner, RegionView};
-pub use replica::{
-    AppliedBatch, Commits, FullState, KeySubscription, NewEntries, Replica, ReplicaError, SyncReports,
+pub use key_requests::RedisKeyRequestHandler;
+pub use lookup::{
+    LookupMiss, LookupService, PeerAccess, PossiblyStaleDenial, ReplicaResponseTracker,
+    detect_possibly_stale_denial,
 };
-pub use request_stream::MESSAGE_TARGET_BYTES;
-pub use transfer::{TransferError, TransferIn, TransferOut};
+pub use quorum::required_replica_counts;
+pub use reachability::{timeout_if_unlinked, wait_for_confirmations};
+pub use record_comparison::compare_records_with_nearest_replica;
+pub use region::{PartitionOwner, RegionOwnershipView};
+pub use replica::{
+    AppliedBatch, CommittedEntries, FullState, KeySubscription, LocalWriteSubscription, MembershipReporter,
+    Replica, ReplicaError,
+};
+pub use request_stream::GRPC_MESSAGE_TARGET_BYTES;
+pub use transfer::{IncomingTransfer, OutgoingTransfer, TransferError};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
@@ -76,4 +81,21 @@ pub use {
     self::quorum::needed,
     self::reachability::unless_silent,
     self::replica::KeysToAsk,
+};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {
+    self::acks::Acks,
+    self::core::Handover,
+    self::coverage::coverage,
+    self::driver::{caller, hello},
+    self::fetch::{by_partition, nearest_first},
+    self::idle_expiry::lapse_idle,
+    self::lookup::{Lookups, Peers},
+    self::reachability::wait_acks,
+    self::record_comparison::compare_records,
+    self::replica::{Commits, NewEntries, SyncReports},
+    self::transfer::{TransferIn, TransferOut},
 };

@@ -13,7 +13,7 @@ use super::Consistency;
 
 /// Returns how many replicas `level` requires in each region, for a request that is handled in `region`.
 #[must_use]
-pub fn required_replicas(
+pub fn required_replica_counts(
     level: Consistency,
     region: &str,
     replicas: &RegionReplicas,
@@ -45,16 +45,16 @@ pub fn required_replicas(
 /// The number of replicas in each region that must respond to one request, for a given assignment of
 /// partitions to nodes.
 #[derive(Clone, Debug)]
-pub(super) struct Quorums {
+pub(super) struct QuorumRequirements {
     /// The version of the newest layout (assignment of partitions to nodes) that this node knows. A replica
     /// that knows a newer layout does not count toward the quorum, because the new replicas may have synced
     /// from it before this request arrived.
     layout_version: u64,
     /// The replica sets that must each reach a quorum, with the required count per region. These are the
     /// current replicas and, during rebalancing, the future ones.
-    quorum_sets: Vec<(RegionReplicas, BTreeMap<String, usize>)>,
+    replica_sets_with_required_counts: Vec<(RegionReplicas, BTreeMap<String, usize>)>,
     /// All replicas that can count toward a quorum.
-    replicas: RegionReplicas,
+    eligible_replicas: RegionReplicas,
 }
 
 /// The number of replicas that have responded to a request, and the number that are still needed for its
@@ -62,12 +62,12 @@ pub(super) struct Quorums {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct QuorumTally {
     /// The number of replicas that have responded and count toward the quorum, by region.
-    pub(super) reached: BTreeMap<String, usize>,
+    pub(super) responded_count_by_region: BTreeMap<String, usize>,
     /// The number of replicas that are still needed, by region. Regions with enough replicas are omitted.
-    pub(super) missing: BTreeMap<String, usize>,
+    pub(super) missing_count_by_region: BTreeMap<String, usize>,
 }
 
-impl Quorums {
+impl QuorumRequirements {
     /// Computes the quorums for a request at `level` on node `me`. Returns `None` if the partition does not
     /// exist.
     pub(super) fn new(
@@ -80,25 +80,37 @@ impl Quorums {
         let region = membership.nodes.get(&me).map_or("", |node| node.region.as_str());
         // `LocalOne` needs only a replica that serves now, so it ignores the next layout.
         let is_local_one = level == Consistency::LocalOne;
-        let quorum_sets = layout.quorum_sets(partition).take(if is_local_one { 1 } else { 2 });
-        let quorum_sets =
-            quorum_sets.map(|set| (set.clone(), required_replicas(level, region, set))).collect();
-        let replicas = layout.write_replicas(partition)?.clone();
-        Some(Self { layout_version: layout.newest_version(), quorum_sets, replicas })
+        let replica_sets_with_required_counts =
+            layout.quorum_sets(partition).take(if is_local_one { 1 } else { 2 });
+        let replica_sets_with_required_counts = replica_sets_with_required_counts
+            .map(|set| (set.clone(), required_replica_counts(level, region, set)))
+            .collect();
+        let eligible_replicas = layout.write_replicas(partition)?.clone();
+        Some(Self {
+            layout_version: layout.newest_version(),
+            replica_sets_with_required_counts,
+            eligible_replicas,
+        })
     }
 
     /// Returns the replicas to query, which are all replicas in the regions that must contribute to the
     /// quorum.
     pub(super) fn candidate_replicas(&self) -> impl Iterator<Item = ReplicaId> {
         let is_required = |region: &String| {
-            self.quorum_sets.iter().any(|(_, needed)| needed.get(region).is_some_and(|count| *count > 0))
+            self.replica_sets_with_required_counts
+                .iter()
+                .any(|(_, needed)| needed.get(region).is_some_and(|count| *count > 0))
         };
-        self.replicas.iter().filter(move |(region, _)| is_required(region)).flat_map(|(_, ids)| ids).copied()
+        self.eligible_replicas
+            .iter()
+            .filter(move |(region, _)| is_required(region))
+            .flat_map(|(_, ids)| ids)
+            .copied()
     }
 
     /// Counts the replicas for which `has_responded` returns `true`. Excludes a replica if
     /// `layout_version_of` shows that it knows a newer assignment of partitions than this node does.
-    pub(super) fn tally(
+    pub(super) fn count_responses(
         &self,
         has_responded: impl Fn(ReplicaId) -> bool,
         layout_version_of: impl Fn(ReplicaId) -> u64,
@@ -107,10 +119,10 @@ impl Quorums {
             has_responded(**replica) && layout_version_of(**replica) <= self.layout_version
         };
         let mut tally = QuorumTally::default();
-        for (region, replicas) in &self.replicas {
-            tally.reached.insert(region.clone(), replicas.iter().filter(counts).count());
+        for (region, replicas) in &self.eligible_replicas {
+            tally.responded_count_by_region.insert(region.clone(), replicas.iter().filter(counts).count());
         }
-        for (set, needed) in &self.quorum_sets {
+        for (set, needed) in &self.replica_sets_with_required_counts {
             for (region, needed) in needed {
                 let is_in_region = |(name, _): &(&String, &Vec<ReplicaId>)| {
                     sojourn_model::injected_bug!(AcksCountAnyRegion) || *name == region
@@ -118,7 +130,7 @@ impl Quorums {
                 let region_replicas = set.iter().filter(is_in_region).flat_map(|(_, ids)| ids);
                 let reached = region_replicas.filter(counts).count();
                 if *needed > reached {
-                    let missing = tally.missing.entry(region.clone()).or_default();
+                    let missing = tally.missing_count_by_region.entry(region.clone()).or_default();
                     // One replica can count in both sets, so report the larger shortfall instead of the sum.
                     *missing = (*missing).max(needed - reached);
                 }
@@ -128,10 +140,10 @@ impl Quorums {
     }
 }
 
-#[deprecated(note = "renamed to `required_replicas`")]
+#[deprecated(note = "renamed to `required_replica_counts`")]
 #[doc(hidden)]
 pub fn needed(level: Consistency, region: &str, replicas: &RegionReplicas) -> BTreeMap<String, usize> {
-    required_replicas(level, region, replicas)
+    required_replica_counts(level, region, replicas)
 }
 
 #[cfg(test)]
@@ -178,9 +190,10 @@ pub(super) mod tests {
 
     fn count_missing(level: Consistency, layout: Layout, responded: &[u16], layout_version: u64) -> usize {
         let quorums =
-            Quorums::new(level, ReplicaId(1), &membership_with_layout(layout), Partition(0)).unwrap();
-        let tally = quorums.tally(|replica| responded.contains(&replica.0), |_| layout_version);
-        tally.missing.get("eu").copied().unwrap_or_default()
+            QuorumRequirements::new(level, ReplicaId(1), &membership_with_layout(layout), Partition(0))
+                .unwrap();
+        let tally = quorums.count_responses(|replica| responded.contains(&replica.0), |_| layout_version);
+        tally.missing_count_by_region.get("eu").copied().unwrap_or_default()
     }
 
     #[test]

@@ -7,13 +7,13 @@ use sojourn_membership::MembershipWatch;
 use sojourn_model::session::{Dot, Key, Partition, ReplicaId};
 
 use super::Consistency;
-use super::acks::{AckShortfall, Acks};
-use super::driver::{Replication, Shared};
+use super::acks::{AckShortfall, ConfirmationTracker};
+use super::driver::{Replication, ReplicationContext};
 use super::fetch::{FetchScope, PeerRecord};
-use super::quorum::Quorums;
+use super::quorum::QuorumRequirements;
 
 /// The longest time that an unresponsive node may delay a request, in addition to the expected round trip.
-pub(super) const UNRESPONSIVE_WAIT_MAX: Duration = Duration::from_millis(300);
+pub(super) const UNRESPONSIVE_PEER_WAIT_MAX: Duration = Duration::from_millis(300);
 
 impl Replication {
     /// Waits until enough replicas have synced a write of this node to satisfy the consistency `level`. This
@@ -22,23 +22,31 @@ impl Replication {
     /// # Errors
     /// Returns `AckShortfall` if too few replicas confirm within `timeout`, or if too few have an open link
     /// to this node. The write continues to replicate.
-    pub async fn wait_acks(
+    pub async fn wait_for_confirmations(
         &self,
         partition: Partition,
         dot: Dot,
         level: Consistency,
         timeout: Duration,
     ) -> Result<(), AckShortfall> {
-        let shared = &self.shared;
+        let shared = &self.context;
         let write = (partition, dot);
-        wait_acks(&shared.acks, &shared.membership, write, level, timeout, || shared.linked_peers()).await
+        wait_for_confirmations(
+            &shared.confirmation_tracker,
+            &shared.membership,
+            write,
+            level,
+            timeout,
+            || shared.linked_peers(),
+        )
+        .await
     }
 
     /// Returns how long a forwarded request may go without a response before `replica` is suspected to be
     /// down.
     #[must_use]
     pub fn suspicion_timeout(&self, replica: ReplicaId) -> Duration {
-        self.shared.state.lock().core.round_trip(replica) + UNRESPONSIVE_WAIT_MAX
+        self.context.state.lock().core.round_trip_time(replica) + UNRESPONSIVE_PEER_WAIT_MAX
     }
 }
 
@@ -47,23 +55,23 @@ impl Replication {
 ///
 /// # Errors
 /// Returns `AckShortfall` if too few replicas confirm within `timeout`, or if too few have an open link.
-pub async fn wait_acks(
-    acks: &Acks,
+pub async fn wait_for_confirmations(
+    acks: &ConfirmationTracker,
     membership: &MembershipWatch,
     (partition, dot): (Partition, Dot),
     level: Consistency,
     timeout: Duration,
     linked: impl Fn() -> Vec<ReplicaId>,
 ) -> Result<(), AckShortfall> {
-    let wait = |timeout| acks.wait_level(partition, dot, level, membership.clone(), timeout);
+    let wait = |timeout| acks.wait_for_consistency_level(partition, dot, level, membership.clone(), timeout);
     // A replica sends confirmations only over its link to this node, so it cannot confirm without one.
     let quorum_unreachable = async {
         loop {
             // Sleep before the first check, because a link that has just broken often reconnects within this
             // time.
-            tokio::time::sleep(UNRESPONSIVE_WAIT_MAX).await;
+            tokio::time::sleep(UNRESPONSIVE_PEER_WAIT_MAX).await;
             let linked = linked();
-            let quorums = Quorums::new(level, dot.origin.replica, &membership.borrow(), partition);
+            let quorums = QuorumRequirements::new(level, dot.origin.replica, &membership.borrow(), partition);
             let write = (partition, dot.origin, dot.seq);
             let is_reachable =
                 |quorums| acks.can_reach_quorums(write, &quorums, |replica| linked.contains(&replica));
@@ -86,15 +94,19 @@ pub async fn timeout_if_unlinked<T>(is_linked: bool, response: impl Future<Outpu
     if is_linked {
         return response.await;
     }
-    tokio::time::timeout(UNRESPONSIVE_WAIT_MAX, response).await.ok().flatten()
+    tokio::time::timeout(UNRESPONSIVE_PEER_WAIT_MAX, response).await.ok().flatten()
 }
 
-impl Shared {
+impl ReplicationContext {
     /// Fetches one record from `replica`. Returns the version of the newest layout (assignment of partitions
     /// to nodes) that the replica knows, and the record. Returns `None` if the fetch fails.
-    pub(super) async fn fetch_state(&self, replica: ReplicaId, key: Key) -> Option<(u64, Vec<PeerRecord>)> {
+    pub(super) async fn fetch_single_record(
+        &self,
+        replica: ReplicaId,
+        key: Key,
+    ) -> Option<(u64, Vec<PeerRecord>)> {
         let keys = [key];
-        let fetched = async { self.fetch_from(replica, &keys, FetchScope::State).await.ok() };
+        let fetched = async { self.fetch_from_replica(replica, &keys, FetchScope::State).await.ok() };
         timeout_if_unlinked(self.linked_peers().contains(&replica), fetched).await
     }
 }
@@ -110,5 +122,32 @@ impl Replication {
     #[doc(hidden)]
     pub fn patience(&self, replica: ReplicaId) -> Duration {
         self.suspicion_timeout(replica)
+    }
+}
+
+#[deprecated(note = "renamed to `wait_for_confirmations`")]
+#[doc(hidden)]
+pub async fn wait_acks(
+    acks: &ConfirmationTracker,
+    membership: &MembershipWatch,
+    (partition, dot): (Partition, Dot),
+    level: Consistency,
+    timeout: Duration,
+    linked: impl Fn() -> Vec<ReplicaId>,
+) -> Result<(), AckShortfall> {
+    wait_for_confirmations(acks, membership, (partition, dot), level, timeout, linked).await
+}
+
+impl Replication {
+    #[deprecated(note = "renamed to `wait_for_confirmations`")]
+    #[doc(hidden)]
+    pub async fn wait_acks(
+        &self,
+        partition: Partition,
+        dot: Dot,
+        level: Consistency,
+        timeout: Duration,
+    ) -> Result<(), AckShortfall> {
+        self.wait_for_confirmations(partition, dot, level, timeout).await
     }
 }

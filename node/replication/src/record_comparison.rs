@@ -13,7 +13,7 @@ use sojourn_model::session::epoch::covers;
 use sojourn_model::session::{DecodeLimits, Key, Partition, ReplicaId, Session, VersionVector};
 
 use super::core::RecordComparison;
-use super::fetch::{PeerRecord, nearest_first};
+use super::fetch::{PeerRecord, replicas_nearest_first};
 use super::replica::Replica;
 
 /// Maximum number of records compared in one batch.
@@ -21,7 +21,7 @@ const RECORDS_PER_BATCH_MAX: usize = 64;
 
 /// Checks, for each partition, whether the nearest other replica has all data that `me` has. `fetch_from`
 /// returns a replica's layout version and records, or `None` if the replica does not respond.
-pub async fn compare_records<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+pub async fn compare_records_with_nearest_replica<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     replica: &dyn Replica,
     membership: &MembershipWatch,
     me: ReplicaId,
@@ -30,17 +30,19 @@ pub async fn compare_records<Answer: Future<Output = Option<(u64, Vec<PeerRecord
 ) -> Vec<(Partition, RecordComparison)> {
     let mut compared = Vec::with_capacity(partitions.len());
     for partition in partitions {
-        let replicas = nearest_first(&membership.borrow(), me, partition);
-        let contained = match replicas.into_iter().find(|other| *other != me) {
-            Some(other) => compare_partition(replica, partition, |keys| fetch_from(other, keys), other).await,
+        let replicas = replicas_nearest_first(&membership.borrow(), me, partition);
+        let comparison = match replicas.into_iter().find(|other| *other != me) {
+            Some(other) => {
+                compare_partition_records(replica, partition, |keys| fetch_from(other, keys), other).await
+            }
             None => RecordComparison::Unknown,
         };
-        compared.push((partition, contained));
+        compared.push((partition, comparison));
     }
     compared
 }
 
-async fn compare_partition<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+async fn compare_partition_records<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     replica: &dyn Replica,
     partition: Partition,
     fetch: impl Fn(Vec<Key>) -> Answer,
@@ -61,10 +63,9 @@ async fn compare_partition<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)
         while let Some(records) = pending_batches.pop() {
             let keys = records.iter().map(|(key, _)| *key).collect();
             let Some((_, fetched)) = fetch(keys).await else { return RecordComparison::Unknown };
-            let mismatches = records
-                .into_iter()
-                .zip(&fetched)
-                .filter(|((_, local), remote)| !is_contained_in(local, remote, &local_writes));
+            let mismatches = records.into_iter().zip(&fetched).filter(|((_, local), remote)| {
+                !is_local_record_contained_in_remote(local, remote, &local_writes)
+            });
             let mut mismatches: Vec<_> = mismatches.map(|(record, _)| record).collect();
             match mismatches.len() {
                 0 => {}
@@ -82,7 +83,11 @@ async fn compare_partition<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)
 ///
 /// Also returns `true` if the remote replica has no record although it has received all of `local_writes`. It
 /// must then have deleted the record, which replicas do only after the session has ended.
-fn is_contained_in(local: &Bytes, remote: &PeerRecord, local_writes: &VersionVector) -> bool {
+fn is_local_record_contained_in_remote(
+    local: &Bytes,
+    remote: &PeerRecord,
+    local_writes: &VersionVector,
+) -> bool {
     let Some(state) = &remote.state else {
         return !remote.held_in_part && covers(&remote.vector, local_writes);
     };
@@ -97,6 +102,18 @@ fn is_contained_in(local: &Bytes, remote: &PeerRecord, local_writes: &VersionVec
     // The remote state contains the local one exactly if merging the local state changes nothing.
     merged.merge(local);
     merged.encode() == *state
+}
+
+#[deprecated(note = "renamed to `compare_records_with_nearest_replica`")]
+#[doc(hidden)]
+pub async fn compare_records<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+    replica: &dyn Replica,
+    membership: &MembershipWatch,
+    me: ReplicaId,
+    partitions: Vec<Partition>,
+    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> Answer,
+) -> Vec<(Partition, RecordComparison)> {
+    compare_records_with_nearest_replica(replica, membership, me, partitions, fetch_from).await
 }
 
 #[cfg(test)]
@@ -133,22 +150,30 @@ mod tests {
             run_step(Some(older.clone()), &revoke, dot(1, 2), NOW_MS + 1, &SessionLimits::default()).state;
         let older = older.encode();
         let newer = newer.encode();
-        assert!(is_contained_in(&older, &peer_record(Some(newer.clone())), &empty_vector));
-        assert!(is_contained_in(&older, &peer_record(Some(older.clone())), &empty_vector));
-        assert!(!is_contained_in(&newer, &peer_record(Some(older)), &empty_vector));
+        assert!(is_local_record_contained_in_remote(
+            &older,
+            &peer_record(Some(newer.clone())),
+            &empty_vector
+        ));
+        assert!(is_local_record_contained_in_remote(
+            &older,
+            &peer_record(Some(older.clone())),
+            &empty_vector
+        ));
+        assert!(!is_local_record_contained_in_remote(&newer, &peer_record(Some(older)), &empty_vector));
     }
 
     #[test]
     fn missing_record_counts_as_deleted_only_if_peer_had_all_writes() {
         let state = new_session().encode();
         let local_writes = VersionVector::from(dot(1, 3));
-        assert!(!is_contained_in(&state, &peer_record(None), &local_writes));
-        assert!(is_contained_in(
+        assert!(!is_local_record_contained_in_remote(&state, &peer_record(None), &local_writes));
+        assert!(is_local_record_contained_in_remote(
             &state,
             &PeerRecord { vector: local_writes.clone(), ..peer_record(None) },
             &local_writes
         ));
-        assert!(!is_contained_in(
+        assert!(!is_local_record_contained_in_remote(
             &state,
             &PeerRecord { vector: local_writes.clone(), held_in_part: true, ..peer_record(None) },
             &local_writes

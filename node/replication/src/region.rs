@@ -16,11 +16,11 @@ use super::driver::Replication;
 
 /// If lease renewal is about to stop within this time for lack of activity, the next Redis request extends
 /// it.
-const RENEWAL_LEAD_TIME: Duration = Duration::from_secs(1);
+const LEASE_RENEWAL_LEAD_TIME: Duration = Duration::from_secs(1);
 
 /// The node that commits a partition's Redis writes in this region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Owner {
+pub enum PartitionOwner {
     /// This node commits the partition's Redis writes.
     ThisNode,
     /// Another node of the region commits the partition's Redis writes.
@@ -34,56 +34,59 @@ pub enum Owner {
 
 #[derive(Clone, Copy, Debug)]
 struct PartitionRoute {
-    owner: Owner,
+    owner: PartitionOwner,
     has_local_replica: bool,
 }
 
 /// A snapshot of which node in the region commits each partition's Redis writes, and of how long this node
 /// may read and write locally.
 #[derive(Debug, Default)]
-pub struct RegionView {
+pub struct RegionOwnershipView {
     leases: LeaseState,
-    routes: Vec<PartitionRoute>,
+    partition_routes: Vec<PartitionRoute>,
     has_other_regions: bool,
-    all_neighbors_are_claimants: bool,
+    all_neighbors_claim_ownership: bool,
 }
 
-impl RegionView {
+impl RegionOwnershipView {
     /// Returns the node that commits the Redis writes of `partition` in this region.
-    pub fn owner(&self, partition: Partition) -> Owner {
-        self.routes.get(usize::from(partition.0)).map_or(Owner::Unowned, |route| route.owner)
+    pub fn owner(&self, partition: Partition) -> PartitionOwner {
+        self.partition_routes
+            .get(usize::from(partition.0))
+            .map_or(PartitionOwner::Unowned, |route| route.owner)
     }
 
     /// Returns whether this node may serve Redis reads of `partition` from its own copy at time `now`. That
     /// requires a guarantee that the copy has every write that the region has acknowledged.
     #[inline]
-    pub fn may_read(&self, partition: Partition, now: Duration) -> bool {
+    pub fn may_read_locally(&self, partition: Partition, now: Duration) -> bool {
         // An owner that runs the previous release acknowledges writes without waiting for this node.
-        let is_readable =
-            |route: &PartitionRoute| route.has_local_replica && !matches!(route.owner, Owner::LegacyPeer(_));
-        (now < self.leases.read_until || sojourn_model::injected_bug!(ReadWithoutLease))
-            && self.routes.get(usize::from(partition.0)).is_some_and(is_readable)
+        let is_readable = |route: &PartitionRoute| {
+            route.has_local_replica && !matches!(route.owner, PartitionOwner::LegacyPeer(_))
+        };
+        (now < self.leases.may_read_until || sojourn_model::injected_bug!(ReadWithoutLease))
+            && self.partition_routes.get(usize::from(partition.0)).is_some_and(is_readable)
     }
 
     /// Returns whether this node is the only writer of `partition` in its region at `now`.
-    pub fn may_write(&self, partition: Partition, now: Duration) -> bool {
-        now < self.leases.write_until && self.owner(partition) == Owner::ThisNode
+    pub fn may_write_locally(&self, partition: Partition, now: Duration) -> bool {
+        now < self.leases.may_write_until && self.owner(partition) == PartitionOwner::ThisNode
     }
 
     /// Returns the monotonic time before which no other node can take over this node's partitions.
     pub fn write_lease_deadline(&self) -> Duration {
-        self.leases.write_until
+        self.leases.may_write_until
     }
 
     /// Returns whether `replica` still claims the right to commit Redis writes in this region, as far as this
     /// node knows.
-    pub fn is_claimant(&self, replica: ReplicaId) -> bool {
-        self.leases.claimants.contains(&replica)
+    pub fn claims_ownership(&self, replica: ReplicaId) -> bool {
+        self.leases.ownership_claimants.contains(&replica)
     }
 
     /// Returns whether any node in this region accepts Redis writes.
-    pub fn has_owners(&self) -> bool {
-        !self.leases.claimants.is_empty() || !self.leases.nodes_without_lease_support.is_empty()
+    pub fn has_partition_owners(&self) -> bool {
+        !self.leases.ownership_claimants.is_empty() || !self.leases.nodes_without_lease_support.is_empty()
     }
 
     /// Returns whether the cluster has more than one region.
@@ -94,68 +97,75 @@ impl RegionView {
     /// Returns whether a Redis key may exist on another node even though the node that commits its writes
     /// does not have it. That is possible if there are other regions, or if a node of this region currently
     /// accepts no Redis writes.
-    pub fn may_miss_keys(&self) -> bool {
-        self.has_other_regions || !self.all_neighbors_are_claimants
+    pub fn keys_may_exist_elsewhere(&self) -> bool {
+        self.has_other_regions || !self.all_neighbors_claim_ownership
     }
 }
 
 /// The current partition owners and leases of the region, and the notifications that Redis requests wait for.
 /// Replication updates this state, and the request service reads it.
 #[derive(Default)]
-pub(super) struct RegionState {
+pub(super) struct RegionOwnershipState {
     /// The current leases, and the node that commits each partition's Redis writes. Writers hold the read
     /// lock while they apply a write, so a change of owner waits until they have finished.
-    view: RwLock<RegionView>,
-    view_changed: Notify,
+    view: RwLock<RegionOwnershipView>,
+    view_change_notifier: Notify,
     /// Notified when another node of the region may have acknowledged this node's writes.
-    pub(super) writes_acked: Notify,
+    pub(super) write_ack_notifier: Notify,
     /// Notified when a request is waiting for its write to reach the region's other replicas. The write is
     /// then sent immediately, instead of waiting to be batched.
-    pub(super) push_requested: Notify,
+    pub(super) immediate_push_notifier: Notify,
     /// Notified when the replication core's timer must fire sooner than scheduled.
-    pub(super) tick_rescheduled: Notify,
+    pub(super) timer_reschedule_notifier: Notify,
 }
 
-impl RegionState {
+impl RegionOwnershipState {
     /// Stores the new leases and partition owners, and wakes the tasks that wait for a change. Must be called
     /// with the replication core locked, after each event that can change the leases.
-    pub(super) fn publish(&self, leases: LeaseState, topology: &Topology, is_new_topology: bool) {
+    pub(super) fn publish_view(&self, leases: LeaseState, topology: &Topology, is_new_topology: bool) {
         // Most events change nothing. Check under the read lock first, because the write lock blocks all
         // requests.
         if !is_new_topology && self.view.read().leases == leases {
             return;
         }
         let mut view = self.view.write();
-        let owners_changed = view.leases.claimants != leases.claimants
+        let owners_changed = view.leases.ownership_claimants != leases.ownership_claimants
             || view.leases.nodes_without_lease_support != leases.nodes_without_lease_support;
         if owners_changed || is_new_topology {
-            view.routes = compute_routes(&leases, &topology.layout(), topology);
+            view.partition_routes = compute_partition_routes(&leases, &topology.layout(), topology);
             let peers = topology.peers();
             let is_local = |peer: &&ReplicaId| topology.region_of(**peer) == Some(topology.region());
             view.has_other_regions = !peers.iter().all(|peer| is_local(&peer));
-            view.all_neighbors_are_claimants =
-                peers.iter().filter(is_local).all(|peer| leases.claimants.contains(peer));
+            view.all_neighbors_claim_ownership =
+                peers.iter().filter(is_local).all(|peer| leases.ownership_claimants.contains(peer));
         }
         view.leases = leases;
         drop(view);
-        self.view_changed.notify_waiters();
+        self.view_change_notifier.notify_waiters();
     }
 }
 
 /// Determines, for every partition, which node commits its Redis writes and whether this node has a replica.
 /// The owner is the partition's first replica in the region that claims ownership or runs the previous
 /// release.
-fn compute_routes(leases: &LeaseState, layout: &Layout, topology: &Topology) -> Vec<PartitionRoute> {
-    let me = topology.me().replica;
-    let owner = |replica: &ReplicaId| match leases.claimants.contains(replica) {
-        true if *replica == me => Some(Owner::ThisNode),
-        true => Some(Owner::Peer(*replica)),
-        false => leases.nodes_without_lease_support.contains(replica).then_some(Owner::LegacyPeer(*replica)),
+fn compute_partition_routes(
+    leases: &LeaseState,
+    layout: &Layout,
+    topology: &Topology,
+) -> Vec<PartitionRoute> {
+    let me = topology.local_origin().replica;
+    let owner = |replica: &ReplicaId| match leases.ownership_claimants.contains(replica) {
+        true if *replica == me => Some(PartitionOwner::ThisNode),
+        true => Some(PartitionOwner::Peer(*replica)),
+        false => leases
+            .nodes_without_lease_support
+            .contains(replica)
+            .then_some(PartitionOwner::LegacyPeer(*replica)),
     };
     let route = |regions: &sojourn_model::placement::RegionReplicas| {
         let replicas = regions.get(topology.region()).map_or(&[][..], Vec::as_slice);
         PartitionRoute {
-            owner: replicas.iter().find_map(owner).unwrap_or(Owner::Unowned),
+            owner: replicas.iter().find_map(owner).unwrap_or(PartitionOwner::Unowned),
             has_local_replica: replicas.contains(&me),
         }
     };
@@ -165,8 +175,8 @@ fn compute_routes(leases: &LeaseState, layout: &Layout, topology: &Topology) -> 
 impl Replication {
     /// Sets whether this node serves requests. Only a serving node may become the owner that commits a
     /// partition's Redis writes.
-    pub fn set_serving(&self, is_serving: bool) {
-        self.shared.handle_event(Event::ServingChanged(is_serving));
+    pub fn set_serving_requests(&self, is_serving: bool) {
+        self.context.handle_event(Event::ServingStatusChanged(is_serving));
     }
 
     /// Returns the region's current partition owners and this node's leases. Calling it also keeps the leases
@@ -174,48 +184,48 @@ impl Replication {
     ///
     /// Do not hold the guard across an await, or while calling any other method of `Replication`. Those
     /// methods may need the write lock to update the view.
-    pub fn region_view(&self, now: Duration) -> RwLockReadGuard<'_, RegionView> {
-        let region = &self.shared.region;
+    pub fn region_view(&self, now: Duration) -> RwLockReadGuard<'_, RegionOwnershipView> {
+        let region = &self.context.region_ownership;
         let view = region.view.read();
-        if now + RENEWAL_LEAD_TIME < view.leases.renew_until {
+        if now + LEASE_RENEWAL_LEAD_TIME < view.leases.renew_leases_until {
             return view;
         }
         // Release the read lock first, because handling the event takes the write lock to publish the new
         // view.
         drop(view);
-        self.shared.handle_event(Event::LeasesNeeded);
+        self.context.handle_event(Event::LeasesNeeded);
         region.view.read()
     }
 
     /// Returns whether this node has an open link to `peer`.
     pub fn is_linked(&self, peer: ReplicaId) -> bool {
-        self.shared.is_linked(peer)
+        self.context.is_linked(peer)
     }
 
     /// Fetches the record for `key` from another replica. Returns empty bytes if the replica has no such
     /// record. Returns `None` if the replica does not respond, or if the record may exist but the replica
     /// cannot return all of it.
     pub async fn fetch_record(&self, replica: ReplicaId, key: Key) -> Option<Bytes> {
-        let fetched = self.shared.fetch_state(replica, key).await?.1.pop()?;
+        let fetched = self.context.fetch_single_record(replica, key).await?.1.pop()?;
         fetched.state.or_else(|| (!fetched.held_in_part).then(Bytes::new))
     }
 
     /// Returns a future that completes the next time the region's partition owners or this node's leases
     /// change.
-    pub fn region_changed(&self) -> Notified<'_> {
-        self.shared.region.view_changed.notified()
+    pub fn region_view_changed(&self) -> Notified<'_> {
+        self.context.region_ownership.view_change_notifier.notified()
     }
 
     /// Waits until no replica in this region can serve a read that misses these local `writes`. Returns
     /// `true` if every write has also reached the memory of at least one other replica.
-    pub async fn wait_for_region(&self, writes: &[(Partition, u64)]) -> bool {
-        let shared = &self.shared;
+    pub async fn wait_until_visible_in_region(&self, writes: &[(Partition, u64)]) -> bool {
+        let shared = &self.context;
         let written_at = shared.env.clock.monotonic();
         let mut remaining = writes;
         let mut is_replicated = true;
         loop {
             // Create the notification before checking, so that no acknowledgment is missed in between.
-            let confirmed = shared.region.writes_acked.notified();
+            let confirmed = shared.region_ownership.write_ack_notifier.notified();
             let now = shared.env.clock.monotonic();
             let until = {
                 let state = shared.state.lock();
@@ -231,7 +241,7 @@ impl Replication {
                     remaining = rest;
                 }
             };
-            shared.region.push_requested.notify_one();
+            shared.region_ownership.immediate_push_notifier.notify_one();
             // The next iteration checks again, whether an acknowledgment arrived or the wait timed out.
             let _ = tokio::time::timeout(until - now, confirmed).await;
         }

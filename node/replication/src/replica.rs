@@ -43,7 +43,7 @@ pub struct FullState {
 
 /// A batch of newly committed local writes.
 #[derive(Debug)]
-pub struct NewEntries {
+pub struct CommittedEntries {
     /// The log entries, in commit order within each partition.
     pub entries: Vec<Arc<LogEntry>>,
     /// Whether earlier entries were skipped because the reader was too slow.
@@ -52,9 +52,9 @@ pub struct NewEntries {
 
 /// A subscription to the writes that this node commits.
 #[async_trait]
-pub trait Commits: Send {
+pub trait LocalWriteSubscription: Send {
     /// Returns the writes committed since the last call. Waits if there are none.
-    async fn next(&mut self) -> NewEntries;
+    async fn next(&mut self) -> CommittedEntries;
 
     /// Waits until this node commits a write that other replicas must confirm, and that should therefore be
     /// sent without delay. May also return spuriously.
@@ -93,7 +93,7 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     fn set_clock(&self, verdict: ClockVerdict);
 
     /// Subscribes to the writes that this node commits from now on.
-    fn commits(&self) -> Box<dyn Commits>;
+    fn commits(&self) -> Box<dyn LocalWriteSubscription>;
 
     /// Subscribes to the keys of partial records, of which this node has only some writes. Their full state
     /// must be fetched from other replicas.
@@ -143,7 +143,7 @@ pub trait Replica: LocalState + Send + Sync + 'static {
 
     /// Checks whether the disk was restored from an old snapshot. `remembered` is the high-water mark that
     /// the disk had reached before the restart, according to a peer.
-    fn check_for_rollback(&self, remembered: DiskWatermark);
+    fn check_for_disk_rollback(&self, remembered: DiskWatermark);
 
     /// Sets the monotonic time until which this node may serve requests from its own state.
     fn set_serving_deadline(&self, until: Duration);
@@ -183,7 +183,7 @@ pub trait Replica: LocalState + Send + Sync + 'static {
 
 /// Reports replication events to the membership module.
 #[async_trait]
-pub trait SyncReports: Send + Sync + 'static {
+pub trait MembershipReporter: Send + Sync + 'static {
     /// Reports that this node has all data of the partitions that layout `layout_version` assigns to it.
     /// Repeating the report is harmless.
     async fn report_synced(&self, layout_version: u64) -> Result<(), ReplicaError>;
@@ -196,3 +196,15 @@ pub trait SyncReports: Send + Sync + 'static {
 // Deprecated. A type alias cannot stand in for a trait or a constructor.
 #[doc(hidden)]
 pub use self::KeySubscription as KeysToAsk;
+
+#[deprecated(note = "renamed to `CommittedEntries`")]
+#[doc(hidden)]
+pub type NewEntries = CommittedEntries;
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::LocalWriteSubscription as Commits;
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::MembershipReporter as SyncReports;

@@ -16,22 +16,22 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
-use super::driver::Shared;
+use super::driver::ReplicationContext;
 use super::forward::ForwardError;
 
 /// Maximum number of requests or responses in one gRPC message.
 const ITEMS_PER_MESSAGE_MAX: usize = 256;
 /// The size at which no more requests are added to a gRPC message, in bytes. Even if the last request has the
 /// maximum size, the message still fits the receiver's limit.
-pub const MESSAGE_TARGET_BYTES: usize = 256 << 10;
+pub const GRPC_MESSAGE_TARGET_BYTES: usize = 256 << 10;
 
 /// A bidirectional streaming RPC between nodes that carries batches of requests and responses.
-pub(super) trait StreamingMethod: Send + Sync + 'static {
+pub(super) trait StreamingRpc: Send + Sync + 'static {
     type Request: prost::Message + 'static;
     type Response: Send + 'static;
     type Responses: Send + 'static;
 
-    fn set_id(request: &mut Self::Request, id: u64);
+    fn set_request_id(request: &mut Self::Request, id: u64);
     /// Splits a message into its responses, each paired with its request ID.
     fn split_responses(responses: Self::Responses) -> impl Iterator<Item = (u64, Self::Response)>;
     /// Starts the RPC, which sends the requests from `queue`.
@@ -42,28 +42,28 @@ pub(super) trait StreamingMethod: Send + Sync + 'static {
 }
 
 /// One request stream per peer for the RPC `M`. Each stream is opened on first use.
-pub(super) struct RequestStreams<M: StreamingMethod>(Arc<Mutex<BTreeMap<ReplicaId, Arc<RequestStream<M>>>>>);
+pub(super) struct RequestStreams<M: StreamingRpc>(Arc<Mutex<BTreeMap<ReplicaId, Arc<RequestStream<M>>>>>);
 
 /// An open stream of requests to one peer.
-struct RequestStream<M: StreamingMethod> {
+struct RequestStream<M: StreamingRpc> {
     /// The queue of requests to send. The channel is unbounded, but `in_flight_byte_budget` limits the total
     /// size of its requests.
-    requests: mpsc::UnboundedSender<M::Request>,
+    request_sender: mpsc::UnboundedSender<M::Request>,
     waiters: Mutex<ResponseWaiters<M::Response>>,
-    byte_budget: Arc<Semaphore>,
-    closed: CancellationToken,
+    in_flight_byte_budget: Arc<Semaphore>,
+    close_token: CancellationToken,
 }
 
 /// The requests on one stream that are waiting for a response.
 struct ResponseWaiters<R> {
     last_request_id: u64,
-    senders_by_id: BTreeMap<u64, oneshot::Sender<R>>,
-    stream_end: Option<StreamEnd>,
+    response_senders_by_request_id: BTreeMap<u64, oneshot::Sender<R>>,
+    stream_end_reason: Option<StreamEndReason>,
 }
 
 /// How a request stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum StreamEnd {
+enum StreamEndReason {
     /// The peer closed the stream after responding to every request that it accepted.
     Graceful,
     /// The stream failed or was closed by this node, so a request without a response may have run.
@@ -72,59 +72,65 @@ enum StreamEnd {
 
 /// A guard for an in-flight request. Dropping it stops the wait for the response. If no response has arrived,
 /// dropping it also starts a health check of the peer.
-struct InFlightRequest<'a, M: StreamingMethod> {
-    shared: &'a Arc<Shared>,
+struct InFlightRequest<'a, M: StreamingRpc> {
+    replication_context: &'a Arc<ReplicationContext>,
     peer: ReplicaId,
     stream: &'a RequestStream<M>,
-    id: u64,
+    request_id: u64,
     _byte_permit: OwnedSemaphorePermit,
 }
 
-impl<M: StreamingMethod> Drop for InFlightRequest<'_, M> {
+impl<M: StreamingRpc> Drop for InFlightRequest<'_, M> {
     fn drop(&mut self) {
-        let is_unanswered = self.stream.waiters.lock().senders_by_id.remove(&self.id).is_some();
+        let is_unanswered =
+            self.stream.waiters.lock().response_senders_by_request_id.remove(&self.request_id).is_some();
         // The replication link may use a different connection, so it can be up while this stream's connection
         // is dead.
         if is_unanswered {
-            self.shared.get_or_start_probe(self.peer, self.shared.env.clock.monotonic());
+            self.replication_context
+                .get_or_start_probe(self.peer, self.replication_context.env.clock.monotonic());
         }
     }
 }
 
-impl<M: StreamingMethod> Default for RequestStreams<M> {
+impl<M: StreamingRpc> Default for RequestStreams<M> {
     fn default() -> Self {
         Self(Arc::default())
     }
 }
 
-impl<M: StreamingMethod> RequestStreams<M> {
+impl<M: StreamingRpc> RequestStreams<M> {
     /// Sends one request and waits for its response.
-    pub(super) async fn send(
+    pub(super) async fn send_request(
         &self,
-        shared: &Arc<Shared>,
+        replication_context: &Arc<ReplicationContext>,
         peer: ReplicaId,
         mut request: M::Request,
         timeout: Duration,
     ) -> Result<M::Response, ForwardError> {
-        if !shared.is_reachable(peer) {
+        if !replication_context.is_reachable(peer) {
             return Err(ForwardError::Unreachable(peer));
         }
-        let stream = self.get_or_open(shared, peer)?;
+        let stream = self.get_or_open_stream(replication_context, peer)?;
         // Cap the cost, so that a request larger than the whole budget can still be sent on an idle stream.
-        let bytes = prost::Message::encoded_len(&request).min(shared.config.forward_bytes_max);
-        let permit =
-            stream.byte_budget.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let bytes = prost::Message::encoded_len(&request).min(replication_context.config.forward_bytes_max);
+        let permit = stream
+            .in_flight_byte_budget
+            .clone()
+            .try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
         let permit = permit.map_err(|_| ForwardError::Overloaded(peer))?;
         let (sender, response) = oneshot::channel();
-        let id = stream.waiters.lock().register(sender).ok_or(ForwardError::Unreachable(peer))?;
-        let _pending = InFlightRequest { shared, peer, stream: &stream, id, _byte_permit: permit };
-        M::set_id(&mut request, id);
-        stream.requests.send(request).map_err(|_| ForwardError::Unreachable(peer))?;
+        let request_id =
+            stream.waiters.lock().register_waiter(sender).ok_or(ForwardError::Unreachable(peer))?;
+        let _pending =
+            InFlightRequest { replication_context, peer, stream: &stream, request_id, _byte_permit: permit };
+        M::set_request_id(&mut request, request_id);
+        stream.request_sender.send(request).map_err(|_| ForwardError::Unreachable(peer))?;
         match tokio::time::timeout(timeout, response).await {
             Ok(Ok(response)) => Ok(response),
             // After a graceful end, a request without a response did not run, so the caller may retry it
             // elsewhere.
-            Ok(Err(_)) if stream.waiters.lock().stream_end == Some(StreamEnd::Graceful) => {
+            Ok(Err(_)) if stream.waiters.lock().stream_end_reason == Some(StreamEndReason::Graceful) => {
                 Err(ForwardError::Unreachable(peer))
             }
             Ok(Err(_)) => Err(ForwardError::Broken(peer)),
@@ -136,81 +142,81 @@ impl<M: StreamingMethod> RequestStreams<M> {
     }
 
     /// Closes the stream to peer `to`, so that the next request opens a new stream.
-    pub(super) fn close(&self, to: ReplicaId) {
-        self.0.lock().get(&to).inspect(|lane| lane.closed.cancel());
+    pub(super) fn close_stream(&self, to: ReplicaId) {
+        self.0.lock().get(&to).inspect(|stream| stream.close_token.cancel());
     }
 
-    fn get_or_open(
+    fn get_or_open_stream(
         &self,
-        shared: &Arc<Shared>,
+        shared: &Arc<ReplicationContext>,
         to: ReplicaId,
     ) -> Result<Arc<RequestStream<M>>, ForwardError> {
         let mut open_streams = self.0.lock();
-        if let Some(lane) = open_streams.get(&to) {
-            return Ok(lane.clone());
+        if let Some(stream) = open_streams.get(&to) {
+            return Ok(stream.clone());
         }
-        let client = shared.client(&shared.member(to).ok_or(ForwardError::Unreachable(to))?);
-        let (requests, queue) = mpsc::unbounded_channel();
-        let byte_budget = Arc::new(Semaphore::new(shared.config.forward_bytes_max));
+        let client = shared.replication_client(&shared.find_member(to).ok_or(ForwardError::Unreachable(to))?);
+        let (request_sender, queue) = mpsc::unbounded_channel();
+        let in_flight_byte_budget = Arc::new(Semaphore::new(shared.config.forward_bytes_max));
         let waiters = Mutex::new(ResponseWaiters {
             last_request_id: 0,
-            senders_by_id: BTreeMap::new(),
-            stream_end: None,
+            response_senders_by_request_id: BTreeMap::new(),
+            stream_end_reason: None,
         });
-        let lane = Arc::new(RequestStream {
-            requests,
+        let stream = Arc::new(RequestStream {
+            request_sender,
             waiters,
-            byte_budget,
-            closed: shared.shutdown_token.child_token(),
+            in_flight_byte_budget,
+            close_token: shared.shutdown_token.child_token(),
         });
-        open_streams.insert(to, lane.clone());
+        open_streams.insert(to, stream.clone());
         let all_streams = self.0.clone();
-        let task_stream = lane.clone();
+        let task_stream = stream.clone();
         shared.spawn("replication.forward", async move {
             let end = tokio::select! {
-                () = task_stream.closed.cancelled() => Ok(StreamEnd::Broken),
+                () = task_stream.close_token.cancelled() => Ok(StreamEndReason::Broken),
                 end = task_stream.dispatch_responses(client, queue) => end,
             };
             let end = end.unwrap_or_else(|status| {
                 sojourn_base::debug!(peer = %to, error = status.message(), "the request forwarding stream failed");
-                StreamEnd::Broken
+                StreamEndReason::Broken
             });
             all_streams.lock().remove(&to);
             let mut waiters = task_stream.waiters.lock();
             // Set the end before dropping the senders, because a woken waiter reads it to choose its error.
-            waiters.stream_end = Some(end);
+            waiters.stream_end_reason = Some(end);
             // Dropping the senders wakes the waiters, which then see that the stream has ended.
-            waiters.senders_by_id.clear();
+            waiters.response_senders_by_request_id.clear();
         });
-        Ok(lane)
+        Ok(stream)
     }
 }
 
 impl<R> ResponseWaiters<R> {
     /// Registers `response` as the channel for a new request's response, and returns the request's ID.
     /// Returns `None` if the stream has ended.
-    fn register(&mut self, response: oneshot::Sender<R>) -> Option<u64> {
-        if self.stream_end.is_some() {
+    fn register_waiter(&mut self, response: oneshot::Sender<R>) -> Option<u64> {
+        if self.stream_end_reason.is_some() {
             return None;
         }
         self.last_request_id += 1;
-        self.senders_by_id.insert(self.last_request_id, response);
+        self.response_senders_by_request_id.insert(self.last_request_id, response);
         Some(self.last_request_id)
     }
 }
 
-impl<M: StreamingMethod> RequestStream<M> {
+impl<M: StreamingRpc> RequestStream<M> {
     /// Opens the stream, and passes each response to its waiter until the stream ends.
     async fn dispatch_responses(
         &self,
         client: ReplicationServiceClient<Channel>,
         queue: mpsc::UnboundedReceiver<M::Request>,
-    ) -> Result<StreamEnd, Status> {
+    ) -> Result<StreamEndReason, Status> {
         let mut messages = M::open_stream(client, queue).await?.into_inner();
         while let Some(responses) = messages.message().await? {
             let mut waiting = self.waiters.lock();
             for (id, response) in M::split_responses(responses) {
-                if let Some(waiter) = waiting.senders_by_id.remove(&id) {
+                if let Some(waiter) = waiting.response_senders_by_request_id.remove(&id) {
                     // An error only means that the caller has just stopped waiting.
                     let _ = waiter.send(response);
                 }
@@ -218,7 +224,7 @@ impl<M: StreamingMethod> RequestStream<M> {
         }
         // A broken connection can look like the end of the stream, but only a graceful end has trailers.
         let is_graceful = messages.trailers().await?.is_some();
-        Ok(if is_graceful { StreamEnd::Graceful } else { StreamEnd::Broken })
+        Ok(if is_graceful { StreamEndReason::Graceful } else { StreamEndReason::Broken })
     }
 }
 
@@ -236,7 +242,7 @@ impl<T: prost::Message, M> Stream for BatchingStream<T, M> {
         let Some(first) = ready!(self.queue.poll_recv(cx)) else { return Poll::Ready(None) };
         let mut bytes = first.encoded_len();
         let mut batch = vec![first];
-        while bytes < MESSAGE_TARGET_BYTES
+        while bytes < GRPC_MESSAGE_TARGET_BYTES
             && batch.len() < ITEMS_PER_MESSAGE_MAX
             && let Ok(next) = self.queue.try_recv()
         {

@@ -60,7 +60,7 @@ pub fn decode(bytes: Bytes) -> Result<PartitionVectors, VectorsError> {
     let origin_count: usize = reader.read_varint_as()?;
     // Each origin takes at least two bytes. Check before allocating, so that a bad count cannot exhaust
     // memory.
-    if origin_count > reader.remaining() / 2 {
+    if origin_count > reader.remaining_len() / 2 {
         return Err(VectorsError);
     }
     let mut origins = Vec::with_capacity(origin_count);
@@ -82,12 +82,12 @@ pub fn decode(bytes: Bytes) -> Result<PartitionVectors, VectorsError> {
 
 /// Encodes the version vector of a single partition.
 #[must_use]
-pub fn encode_one(partition: Partition, vector: &VersionVector) -> Vec<u8> {
+pub fn encode_single_partition(partition: Partition, vector: &VersionVector) -> Vec<u8> {
     encode(&BTreeMap::from([(partition, vector.clone())]))
 }
 
 /// Decodes the version vector of a single partition. Empty input decodes to an empty vector.
-pub fn decode_one(bytes: Bytes, partition: Partition) -> Result<VersionVector, VectorsError> {
+pub fn decode_single_partition(bytes: Bytes, partition: Partition) -> Result<VersionVector, VectorsError> {
     if bytes.is_empty() {
         return Ok(VersionVector::default());
     }
@@ -99,4 +99,16 @@ pub fn decode_one(bytes: Bytes, partition: Partition) -> Result<VersionVector, V
 #[must_use]
 pub fn hash(vectors: &PartitionVectors) -> u128 {
     xxh3_128(&encode(vectors))
+}
+
+#[deprecated(note = "renamed to `encode_single_partition`")]
+#[doc(hidden)]
+pub fn encode_one(partition: Partition, vector: &VersionVector) -> Vec<u8> {
+    encode_single_partition(partition, vector)
+}
+
+#[deprecated(note = "renamed to `decode_single_partition`")]
+#[doc(hidden)]
+pub fn decode_one(bytes: Bytes, partition: Partition) -> Result<VersionVector, VectorsError> {
+    decode_single_partition(bytes, partition)
 }

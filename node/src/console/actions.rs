@@ -18,29 +18,29 @@ use super::login::{ConsoleError, node_starting_error};
 use super::{Console, SharedConsole};
 
 /// The timeout for the gRPC request that the console sends to carry out an operator's action.
-const ACTION_TIMEOUT: Duration = Duration::from_secs(15);
+const OPERATOR_ACTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize)]
-pub(super) struct ExplainParams {
+pub(super) struct ExplainSessionParams {
     namespace: String,
     session_id: String,
 }
 
 /// A session's write history and replica states, as JSON for the console.
 #[derive(Serialize)]
-pub(super) struct ExplanationView {
+pub(super) struct SessionExplanationView {
     partition: u32,
     /// Whether the session is still valid, as display text.
     liveness: String,
     created_at_ms: u64,
     expires_at_ms: u64,
     absolute_deadline_ms: u64,
-    writes: Vec<WriteView>,
-    replicas: Vec<ReplicaView>,
+    writes: Vec<SessionWriteView>,
+    replicas: Vec<SessionReplicaView>,
 }
 
 #[derive(Serialize)]
-struct WriteView {
+struct SessionWriteView {
     /// When the write was made, in milliseconds since the Unix epoch, or 0 if that is not recorded.
     at_ms: u64,
     kind: String,
@@ -58,7 +58,7 @@ struct WriteView {
 }
 
 #[derive(Serialize)]
-struct ReplicaView {
+struct SessionReplicaView {
     name: String,
     region: String,
     /// How this replica's copy of the session compares with the merged state of all replicas, as display
@@ -91,17 +91,17 @@ enum NodeChangeAction {
 
 /// The predicted effects of draining, removing or otherwise changing a node, as JSON for the console.
 #[derive(Serialize)]
-pub(super) struct ChangePlanView {
+pub(super) struct NodeChangePlanView {
     moved_partitions: usize,
     /// The number of partitions that would be left without a reachable replica.
     lost_partitions: usize,
     /// The number of writes from the affected node that the responding node knows it is missing.
     missing_entries: u64,
-    regions: Vec<RegionPlanView>,
+    regions: Vec<RegionReplicaCountsView>,
 }
 
 #[derive(Serialize)]
-struct RegionPlanView {
+struct RegionReplicaCountsView {
     region: String,
     /// The lowest replica count of any partition in the region before the change.
     replicas: u32,
@@ -110,7 +110,7 @@ struct RegionPlanView {
 }
 
 #[derive(Deserialize, Serialize)]
-pub(super) struct LogFilter {
+pub(super) struct LogFilterBody {
     log_filter: String,
 }
 
@@ -121,23 +121,23 @@ impl Console {
         headers: &HeaderMap,
     ) -> Result<&'c Self, ConsoleError> {
         let console = console.get().ok_or_else(node_starting_error)?;
-        console.logins.require_login(headers)?;
+        console.login_registry.require_login(headers)?;
         Ok(console)
     }
 
     fn cluster_client(&self) -> ClusterServiceClient<Routes> {
-        ClusterServiceClient::new(self.local_services.clone())
+        ClusterServiceClient::new(self.local_grpc_services.clone())
     }
 }
 
 pub(super) async fn explain_session(
     State(console): State<SharedConsole>,
     headers: HeaderMap,
-    Json(ExplainParams { namespace, session_id }): Json<ExplainParams>,
-) -> Result<Json<ExplanationView>, ConsoleError> {
+    Json(ExplainSessionParams { namespace, session_id }): Json<ExplainSessionParams>,
+) -> Result<Json<SessionExplanationView>, ConsoleError> {
     let console = Console::require_operator(&console, &headers)?;
     let request = feed::ExplainRequest { namespace, session_id: session_id.trim().to_owned() };
-    let response = ExplainServiceClient::new(console.local_services.clone())
+    let response = ExplainServiceClient::new(console.local_grpc_services.clone())
         .explain(request_with_timeout(request))
         .await;
     Ok(Json(response.map_err(to_console_error)?.into_inner().into()))
@@ -147,7 +147,7 @@ pub(super) async fn plan_node_change(
     State(console): State<SharedConsole>,
     headers: HeaderMap,
     Json(change): Json<NodeChangeParams>,
-) -> Result<Json<ChangePlanView>, ConsoleError> {
+) -> Result<Json<NodeChangePlanView>, ConsoleError> {
     let console = Console::require_operator(&console, &headers)?;
     let plan = console
         .cluster_client()
@@ -155,12 +155,12 @@ pub(super) async fn plan_node_change(
         .await
         .map_err(to_console_error)?
         .into_inner();
-    let region = |it: cluster::RegionReplicas| RegionPlanView {
+    let region = |it: cluster::RegionReplicas| RegionReplicaCountsView {
         region: it.region,
         replicas: it.replicas,
         replicas_after: it.replicas_after,
     };
-    Ok(Json(ChangePlanView {
+    Ok(Json(NodeChangePlanView {
         moved_partitions: plan.moves.len(),
         lost_partitions: plan.lost_partitions.len(),
         missing_entries: plan.missing_entries,
@@ -190,18 +190,18 @@ pub(super) async fn apply_node_change(
 pub(super) async fn set_log_filter(
     State(console): State<SharedConsole>,
     headers: HeaderMap,
-    Json(LogFilter { log_filter }): Json<LogFilter>,
-) -> Result<Json<LogFilter>, ConsoleError> {
+    Json(LogFilterBody { log_filter }): Json<LogFilterBody>,
+) -> Result<Json<LogFilterBody>, ConsoleError> {
     let console = Console::require_operator(&console, &headers)?;
     let request = cluster::SetLogFilterRequest { log_filter };
     let response =
         console.cluster_client().set_log_filter(request).await.map_err(to_console_error)?.into_inner();
-    Ok(Json(LogFilter { log_filter: response.log_filter }))
+    Ok(Json(LogFilterBody { log_filter: response.log_filter }))
 }
 
 fn request_with_timeout<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
-    request.set_timeout(ACTION_TIMEOUT);
+    request.set_timeout(OPERATOR_ACTION_TIMEOUT);
     request
 }
 
@@ -245,9 +245,9 @@ impl From<NodeChangeParams> for cluster::NodeChange {
     }
 }
 
-impl From<feed::ExplainResponse> for ExplanationView {
+impl From<feed::ExplainResponse> for SessionExplanationView {
     fn from(explained: feed::ExplainResponse) -> Self {
-        let write = |it: &feed::KnownWrite| WriteView {
+        let write = |it: &feed::KnownWrite| SessionWriteView {
             at_ms: it.at_ms,
             kind: humanize_enum_name(it.kind().as_str_name(), "WRITE_KIND_"),
             name: it.name.clone(),
@@ -257,7 +257,7 @@ impl From<feed::ExplainResponse> for ExplanationView {
             size: it.size,
             amount: it.amount,
         };
-        let replica = |it: &feed::ReplicaState| ReplicaView {
+        let replica = |it: &feed::ReplicaState| SessionReplicaView {
             name: it.name.clone(),
             region: it.region.clone(),
             comparison: humanize_enum_name(it.comparison().as_str_name(), "COMPARISON_"),

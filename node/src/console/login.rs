@@ -19,19 +19,19 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sojourn_base::env::{Environment, Rng};
-use sojourn_base::security::Passwords;
-use sojourn_service::access::{Access, LoginSource};
+use sojourn_base::security::PasswordStore;
+use sojourn_service::access::{AccessControl, LoginSource};
 use tokio_util::sync::CancellationToken;
 
 use super::SharedConsole;
 
-const COOKIE_NAME: &str = "sojourn_console";
+const LOGIN_COOKIE_NAME: &str = "sojourn_console";
 
 /// How long a login may go unused before it expires.
 const LOGIN_IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// The maximum number of concurrent logins. At the limit, a new login evicts the least recently used one.
-const LOGINS_MAX: usize = 64;
+const CONCURRENT_LOGINS_MAX: usize = 64;
 
 /// An HTTP error response, with a message that the console displays.
 #[derive(Debug, Serialize)]
@@ -58,18 +58,18 @@ impl IntoResponse for ConsoleError {
 type CookieHash = [u8; 32];
 
 /// The console's active logins.
-pub(super) struct Logins {
-    password: Arc<Passwords>,
-    access: Arc<Access>,
+pub(super) struct LoginRegistry {
+    console_password: Arc<PasswordStore>,
+    access_control: Arc<AccessControl>,
     env: Environment,
     /// The active logins, by cookie hash.
-    active: Mutex<BTreeMap<CookieHash, Login>>,
+    logins_by_cookie_hash: Mutex<BTreeMap<CookieHash, OperatorLogin>>,
 }
 
-struct Login {
+struct OperatorLogin {
     last_used_at: Duration,
     /// A token that is canceled when the console password changes, which invalidates this login.
-    password_changed: CancellationToken,
+    password_change_token: CancellationToken,
 }
 
 #[derive(Deserialize)]
@@ -77,35 +77,39 @@ pub(super) struct LoginParams {
     password: String,
 }
 
-impl Logins {
-    pub(super) fn new(password: Arc<Passwords>, access: Arc<Access>, env: Environment) -> Self {
-        Self { password, access, env, active: Mutex::default() }
+impl LoginRegistry {
+    pub(super) fn new(
+        console_password: Arc<PasswordStore>,
+        access_control: Arc<AccessControl>,
+        env: Environment,
+    ) -> Self {
+        Self { console_password, access_control, env, logins_by_cookie_hash: Mutex::default() }
     }
 
     /// Returns whether a console password is configured.
-    pub(super) fn is_enabled(&self) -> bool {
-        !self.password.is_empty()
+    pub(super) fn is_login_enabled(&self) -> bool {
+        !self.console_password.is_empty()
     }
 
     /// Checks that the request has a valid login cookie, and resets that login's idle timeout. Returns a 401
     /// error if it has none.
     pub(super) fn require_login(&self, headers: &HeaderMap) -> Result<(), ConsoleError> {
-        self.with_login(headers, |login| login.last_used_at = self.env.clock.monotonic())
+        self.with_valid_login(headers, |login| login.last_used_at = self.env.clock.monotonic())
             .ok_or_else(login_required_error)
     }
 
     /// Returns whether the request has a valid login. This does not reset the idle timeout, so an unattended
     /// page does not stay logged in.
-    pub(super) fn has_login(&self, headers: &HeaderMap) -> bool {
-        self.with_login(headers, |_| ()).is_some()
+    pub(super) fn has_valid_login(&self, headers: &HeaderMap) -> bool {
+        self.with_valid_login(headers, |_| ()).is_some()
     }
 
-    fn with_login(&self, headers: &HeaderMap, action: impl FnOnce(&mut Login)) -> Option<()> {
+    fn with_valid_login(&self, headers: &HeaderMap, action: impl FnOnce(&mut OperatorLogin)) -> Option<()> {
         let now = self.env.clock.monotonic();
-        let mut active = self.active.lock();
+        let mut active = self.logins_by_cookie_hash.lock();
         active.retain(|_, login| {
             now.saturating_sub(login.last_used_at) < LOGIN_IDLE_TIMEOUT
-                && !login.password_changed.is_cancelled()
+                && !login.password_change_token.is_cancelled()
         });
         active.get_mut(&hash_cookie(login_cookie(headers)?)).map(action)
     }
@@ -113,22 +117,24 @@ impl Logins {
     /// Checks the password and creates a login. Returns the login's cookie value.
     async fn create_login(&self, from: SocketAddr, submitted_password: &str) -> Result<String, ConsoleError> {
         // Reload the password now, so that a changed one works before the next periodic reload.
-        self.password.reload();
+        self.console_password.reload();
         let missing = self
-            .password
+            .console_password
             .is_empty()
             .then(|| "login is disabled because api.console_password_file is not set".to_owned());
-        if let Some(problem) = missing.or_else(|| self.password.load_error()) {
+        if let Some(problem) = missing.or_else(|| self.console_password.load_error()) {
             return Err(ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, problem));
         }
         let source = LoginSource::new("console login", &from.to_string(), "");
-        let password_changed =
-            self.access.log_in(source, || self.password.verify("", submitted_password.as_bytes())).await;
-        let password_changed = password_changed
+        let password_change_token = self
+            .access_control
+            .run_password_check(source, || self.console_password.verify("", submitted_password.as_bytes()))
+            .await;
+        let password_change_token = password_change_token
             .ok_or_else(|| ConsoleError::new(StatusCode::UNAUTHORIZED, "incorrect password"))?;
         let cookie = URL_SAFE_NO_PAD.encode(self.env.rng.with(|rng| rng.random::<[u8; 32]>()));
-        let mut active = self.active.lock();
-        if active.len() >= LOGINS_MAX
+        let mut active = self.logins_by_cookie_hash.lock();
+        if active.len() >= CONCURRENT_LOGINS_MAX
             && let Some(oldest) =
                 active.iter().min_by_key(|(_, login)| login.last_used_at).map(|(digest, _)| *digest)
         {
@@ -136,7 +142,7 @@ impl Logins {
         }
         active.insert(
             hash_cookie(&cookie),
-            Login { last_used_at: self.env.clock.monotonic(), password_changed },
+            OperatorLogin { last_used_at: self.env.clock.monotonic(), password_change_token },
         );
         Ok(cookie)
     }
@@ -156,7 +162,7 @@ pub(super) async fn log_in(
     headers: HeaderMap,
     Json(LoginParams { password }): Json<LoginParams>,
 ) -> Result<Response, ConsoleError> {
-    let logins = &console.get().ok_or_else(node_starting_error)?.logins;
+    let logins = &console.get().ok_or_else(node_starting_error)?.login_registry;
     let is_https = is_forwarded_https(&headers);
     if !from.ip().to_canonical().is_loopback() && !is_https {
         let message = "the console accepts passwords only from this machine or over HTTPS; use an SSH tunnel";
@@ -165,13 +171,13 @@ pub(super) async fn log_in(
     let cookie = logins.create_login(from, &password).await?;
     let secure = if is_https { "; Secure" } else { "" };
     tracing::info!(%from, "an operator logged in to the console");
-    let cookie = format!("{COOKIE_NAME}={cookie}; Path=/console; HttpOnly; SameSite=Strict{secure}");
+    let cookie = format!("{LOGIN_COOKIE_NAME}={cookie}; Path=/console; HttpOnly; SameSite=Strict{secure}");
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response())
 }
 
 pub(super) async fn log_out(State(console): State<SharedConsole>, headers: HeaderMap) -> StatusCode {
     if let (Some(console), Some(cookie)) = (console.get(), login_cookie(&headers)) {
-        console.logins.active.lock().remove(&hash_cookie(cookie));
+        console.login_registry.logins_by_cookie_hash.lock().remove(&hash_cookie(cookie));
     }
     StatusCode::NO_CONTENT
 }
@@ -188,5 +194,5 @@ fn login_cookie(headers: &HeaderMap) -> Option<&str> {
     let cookies = headers.get_all(COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
     let mut pairs =
         cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    pairs.find(|(name, _)| *name == COOKIE_NAME).map(|(_, value)| value)
+    pairs.find(|(name, _)| *name == LOGIN_COOKIE_NAME).map(|(_, value)| value)
 }

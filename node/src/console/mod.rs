@@ -16,20 +16,20 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::{get, post};
 use sojourn_base::env::Environment;
-use sojourn_base::security::Passwords;
+use sojourn_base::security::PasswordStore;
 use sojourn_base::telemetry::Logs;
-use sojourn_base::transport::{EvictingSlots, PeerChannels};
+use sojourn_base::transport::{LruConnectionSlots, PeerChannels};
 use sojourn_membership::MembershipWatch;
 use sojourn_model::session::ReplicaId;
-use sojourn_service::access::Access;
+use sojourn_service::access::AccessControl;
 use tonic::service::Routes;
 
-use self::login::Logins;
+use self::login::LoginRegistry;
 use self::status_poller::StatusPoller;
 
 /// The maximum number of concurrent event streams to console pages. Anonymous and logged-in viewers each have
 /// this limit. At the limit, a new stream closes the oldest one.
-const VIEWERS_MAX: usize = 32;
+const CONCURRENT_EVENT_STREAMS_MAX: usize = 32;
 
 /// The dependencies for constructing a `Console`.
 pub struct ConsoleParts {
@@ -45,25 +45,25 @@ pub struct ConsoleParts {
     pub logs: Option<Arc<Logs>>,
     /// The console password, in a password set whose only user name is the empty string. If the set is empty,
     /// nobody can log in.
-    pub password: Arc<Passwords>,
+    pub console_password: Arc<PasswordStore>,
     /// Whether a visitor must log in to view the cluster state and the node's log messages.
-    pub viewers_need_login: bool,
+    pub requires_login_to_view: bool,
     /// The node's access control, which the console uses to slow down repeated failed logins.
-    pub access: Arc<Access>,
+    pub access_control: Arc<AccessControl>,
     /// The clock, randomness, network and task spawner, all of which the simulator replaces.
     pub env: Environment,
 }
 
 /// The web console of a running node.
 pub struct Console {
-    local_services: Routes,
+    local_grpc_services: Routes,
     status_poller: StatusPoller,
-    logins: Logins,
+    login_registry: LoginRegistry,
     logs: Option<Arc<Logs>>,
     /// Limits the concurrent event streams of viewers who are not logged in. It is `None` if viewing requires
     /// a login.
-    anonymous_slots: Option<Arc<EvictingSlots>>,
-    operator_slots: Arc<EvictingSlots>,
+    anonymous_stream_slots: Option<Arc<LruConnectionSlots>>,
+    operator_stream_slots: Arc<LruConnectionSlots>,
 }
 
 impl Console {
@@ -71,23 +71,24 @@ impl Console {
     #[must_use]
     pub fn new(parts: ConsoleParts) -> Self {
         let ConsoleParts {
-            here: local_services,
+            here: local_grpc_services,
             own,
             membership,
             channels,
             logs,
-            password,
-            viewers_need_login,
-            access,
+            console_password,
+            requires_login_to_view,
+            access_control,
             env,
         } = parts;
         Self {
-            logins: Logins::new(password, access, env.clone()),
-            status_poller: StatusPoller::new(local_services.clone(), own, membership, channels, env),
-            local_services,
+            login_registry: LoginRegistry::new(console_password, access_control, env.clone()),
+            status_poller: StatusPoller::new(local_grpc_services.clone(), own, membership, channels, env),
+            local_grpc_services,
             logs,
-            anonymous_slots: (!viewers_need_login).then(|| EvictingSlots::new(VIEWERS_MAX)),
-            operator_slots: EvictingSlots::new(VIEWERS_MAX),
+            anonymous_stream_slots: (!requires_login_to_view)
+                .then(|| LruConnectionSlots::new(CONCURRENT_EVENT_STREAMS_MAX)),
+            operator_stream_slots: LruConnectionSlots::new(CONCURRENT_EVENT_STREAMS_MAX),
         }
     }
 }
@@ -98,7 +99,7 @@ pub(crate) type SharedConsole = Arc<std::sync::OnceLock<Console>>;
 /// Builds the routes for the console page and its API. To prevent DNS rebinding attacks, they accept only
 /// requests whose `Host` header is an IP address, `localhost` or one of `hosts`, and browser requests that
 /// came through an HTTPS proxy.
-pub(crate) fn routes(console: SharedConsole, hosts: Arc<[String]>) -> Router {
+pub(crate) fn console_routes(console: SharedConsole, hosts: Arc<[String]>) -> Router {
     Router::new()
         .route("/", get(page::serve_index))
         .route("/console/{file}", get(page::serve_static_file))

@@ -35,11 +35,11 @@ pub(super) struct NodeView {
     leader: bool,
     /// The reason why the node's status could not be fetched, if the request failed.
     error: Option<String>,
-    pub status: Option<StatusView>,
+    pub status: Option<NodeStatusView>,
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct StatusView {
+pub(super) struct NodeStatusView {
     ready: bool,
     not_ready_reasons: Vec<String>,
     warnings: Vec<String>,
@@ -65,7 +65,7 @@ pub(super) struct StatusView {
     /// The number of partitions that have moved to other nodes, but that this node still stores.
     handed_over_partitions: u32,
     /// The number of sessions that have expired or were revoked, by cause.
-    ends: EndedSessionsView,
+    ends: SessionEndCountsView,
     /// For each region, how far this node may be behind on that region's logouts.
     revocations_ages: Vec<RevocationLagView>,
     /// The upper bounds of the latency histogram buckets in `calls`, in microseconds.
@@ -76,7 +76,7 @@ pub(super) struct StatusView {
 }
 
 #[derive(Debug, Default, Serialize)]
-struct EndedSessionsView {
+struct SessionEndCountsView {
     /// The number of sessions that exceeded their idle timeout.
     idle: u64,
     /// The number of sessions that reached their absolute timeout.
@@ -129,12 +129,15 @@ impl ClusterState {
             partition_count: membership.layout.partition_count,
             replicas_per_region: membership.layout.replicas_per_region,
             unsynced: next.iter().flat_map(|next| next.unsynced.iter().filter_map(node_name)).collect(),
-            nodes: statuses.into_iter().map(|(node, status)| node_view(membership, node, status)).collect(),
+            nodes: statuses
+                .into_iter()
+                .map(|(node, status)| build_node_view(membership, node, status))
+                .collect(),
         }
     }
 }
 
-fn node_view(
+fn build_node_view(
     membership: &Membership,
     node: &Node,
     status_result: Result<GetStatusResponse, String>,
@@ -161,7 +164,7 @@ fn node_view(
     }
 }
 
-impl From<GetStatusResponse> for StatusView {
+impl From<GetStatusResponse> for NodeStatusView {
     fn from(status: GetStatusResponse) -> Self {
         let ends = status.ends.unwrap_or_default();
         let to_lag_view = |message: sojourn_proto::cluster::v1::RevocationsAge| RevocationLagView {
@@ -199,7 +202,7 @@ impl From<GetStatusResponse> for StatusView {
             certificate_expires_at_ms: status.certificate_expires_at_ms,
             sync: status.sync.map(|sync| (sync.partitions, sync.synced_partitions)),
             handed_over_partitions: status.handover.map_or(0, |handover| handover.partitions),
-            ends: EndedSessionsView { idle: ends.idle, absolute: ends.absolute, revoked: ends.revoked },
+            ends: SessionEndCountsView { idle: ends.idle, absolute: ends.absolute, revoked: ends.revoked },
             revocations_ages: status.revocations_ages.into_iter().map(to_lag_view).collect(),
             duration_bounds_us: status.duration_bounds_us,
             calls: status.calls.into_iter().map(to_latency_view).collect(),

@@ -16,7 +16,7 @@ use super::login::{ConsoleError, login_required_error, node_starting_error};
 use super::{Console, SharedConsole};
 
 /// How often the console page receives a server-sent event with the current cluster state.
-const EVENT_INTERVAL: Duration = Duration::from_secs(1);
+const CONSOLE_UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The JSON payload of one server-sent event.
 #[derive(Serialize)]
@@ -32,9 +32,9 @@ struct EventPayload<'a> {
 struct EventStreamState {
     console: SharedConsole,
     /// The sequence number of the last log line that was sent.
-    last_log_number: u64,
+    last_sent_log_line_number: u64,
     is_first_event: bool,
-    slot: ConnectionSlot,
+    connection_slot: ConnectionSlot,
     /// The request headers with the viewer's login cookie, or `None` for an anonymous viewer. They are
     /// checked before each event, so that the stream ends when the login is no longer valid.
     login_headers: Option<HeaderMap>,
@@ -45,42 +45,48 @@ pub(super) async fn stream_events(
     headers: HeaderMap,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ConsoleError> {
     let started_console = console.get().ok_or_else(node_starting_error)?;
-    let login_headers = started_console.logins.has_login(&headers).then_some(headers);
+    let login_headers = started_console.login_registry.has_valid_login(&headers).then_some(headers);
     let slots = if login_headers.is_some() {
-        Some(&started_console.operator_slots)
+        Some(&started_console.operator_stream_slots)
     } else {
-        started_console.anonymous_slots.as_ref()
+        started_console.anonymous_stream_slots.as_ref()
     };
-    let slot = slots.ok_or_else(login_required_error)?.acquire().await;
-    let stream_state =
-        EventStreamState { console, last_log_number: 0, is_first_event: true, slot, login_headers };
+    let connection_slot = slots.ok_or_else(login_required_error)?.acquire().await;
+    let stream_state = EventStreamState {
+        console,
+        last_sent_log_line_number: 0,
+        is_first_event: true,
+        connection_slot,
+        login_headers,
+    };
     Ok(Sse::new(stream::unfold(stream_state, |mut stream_state| async move {
         if !std::mem::take(&mut stream_state.is_first_event) {
-            tokio::time::sleep(EVENT_INTERVAL).await;
+            tokio::time::sleep(CONSOLE_UPDATE_INTERVAL).await;
         }
         let console = stream_state.console.get()?;
-        if stream_state.slot.evicted.is_cancelled()
+        if stream_state.connection_slot.eviction_token.is_cancelled()
             || stream_state
                 .login_headers
                 .as_ref()
-                .is_some_and(|login_headers| !console.logins.has_login(login_headers))
+                .is_some_and(|login_headers| !console.login_registry.has_valid_login(login_headers))
         {
             return None;
         }
-        let event = console.next_event(&mut stream_state.last_log_number).await;
+        let event = console.build_next_event(&mut stream_state.last_sent_log_line_number).await;
         Some((Ok(event), stream_state))
     })))
 }
 
 impl Console {
-    async fn next_event(&self, last_log_number: &mut u64) -> Event {
-        let log = self.logs.as_ref().map_or_else(Vec::new, |logs| logs.events().after(*last_log_number));
+    async fn build_next_event(&self, last_log_number: &mut u64) -> Event {
+        let log =
+            self.logs.as_ref().map_or_else(Vec::new, |logs| logs.events().events_after(*last_log_number));
         *last_log_number = log.last().map_or(*last_log_number, |event| event.number);
         let payload = EventPayload {
             cluster: &*self.status_poller.cluster_state().await,
             log,
             log_filter: self.logs.as_ref().map(|logs| logs.filter()),
-            can_log_in: self.logins.is_enabled(),
+            can_log_in: self.login_registry.is_login_enabled(),
         };
         // Serialization fails only for maps with non-string keys, and the payload has none.
         Event::default().json_data(payload).unwrap_or_default()

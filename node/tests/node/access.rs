@@ -2,7 +2,7 @@
 //! and the audit log.
 
 use prost::Message;
-use sojourn_node::access::{METHODS, Role};
+use sojourn_node::access::{METHOD_ROLES, Role};
 use sojourn_node::coordinator::CausalToken;
 use sojourn_node::session::{Origin, ReplicaId};
 use sojourn_proto::directory::v1 as directory;
@@ -120,7 +120,7 @@ async fn no_rpc_exposes_another_tenants_data() {
     std::fs::write(&grants, GRANTS).unwrap();
     let node = cluster.start(0, &format!("[access]\ngrants_file = '{}'\n", grants.display())).await;
     let [one, two, stranger] = ["one", "two", "stranger"].map(|name| cluster.channel_as_client(0, name));
-    for (path, role) in METHODS {
+    for (path, role) in METHOD_ROLES {
         let rejection = call_rpc(&stranger, path, "one").await.unwrap_err();
         assert_eq!(
             (rejection.code(), error_reason(&rejection).as_str()),
@@ -180,12 +180,16 @@ async fn no_rpc_exposes_another_tenants_data() {
     // An invalid grants file changes nothing, and a valid one takes effect without a restart.
     std::fs::write(&grants, "[[grant]]").unwrap();
     assert!(
-        call_rpc(&one, METHODS[1].0, "two").await.is_err_and(|status| error_reason(&status) == "NOT_GRANTED")
+        call_rpc(&one, METHOD_ROLES[1].0, "two")
+            .await
+            .is_err_and(|status| error_reason(&status) == "NOT_GRANTED")
     );
     std::fs::write(&grants, GRANTS.replace("'two', 'redis'", "'two'").replace("['one']", "['one', 'two']"))
         .unwrap();
     wait_until("the new grants are in force", async || {
-        call_rpc(&one, METHODS[1].0, "two").await.is_err_and(|status| error_reason(&status) != "NOT_GRANTED")
+        call_rpc(&one, METHOD_ROLES[1].0, "two")
+            .await
+            .is_err_and(|status| error_reason(&status) != "NOT_GRANTED")
     })
     .await;
     node.stop().await;

@@ -72,7 +72,7 @@ async fn node_with_full_disk_returns_not_ready_instead_of_not_found() {
     wait_until("the membership is the same", || async { epoch(&eu).await == epoch(&us).await }).await;
     let existing_id = eu.create_session().await.session_id;
     wait_until("us knows what there is", || async { us.get_session(&existing_id).await.is_ok() }).await;
-    disk.set_bytes_max(Some(disk.bytes()));
+    disk.set_capacity_bytes(Some(disk.bytes()));
     // The node keeps working normally until it notices that its disk is full.
     let rejection = loop {
         let created = eu.create_session().await.session_id;

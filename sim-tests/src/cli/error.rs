@@ -24,7 +24,7 @@ pub(crate) enum CliError {
 
 impl CliError {
     /// Creates an I/O error whose message consists of `action`, the path and the cause.
-    pub(crate) fn for_file(action: &str, path: &Path, source: io::Error) -> Self {
+    pub(crate) fn from_file_error(action: &str, path: &Path, source: io::Error) -> Self {
         Self::Io { context: format!("{action} {}", path.display()), source }
     }
 
@@ -37,8 +37,8 @@ impl CliError {
     }
 }
 
-impl From<sojourn_sim::UnknownName> for CliError {
-    fn from(unknown: sojourn_sim::UnknownName) -> Self {
+impl From<sojourn_sim::UnknownNameError> for CliError {
+    fn from(unknown: sojourn_sim::UnknownNameError) -> Self {
         Self::Usage(unknown.to_string())
     }
 }

@@ -4,19 +4,19 @@
 use std::cell::RefCell;
 use std::panic::{self, PanicHookInfo};
 
-use sojourn_sim::{SIMULATION_THREAD, current_run_description, panic_message};
+use sojourn_sim::{SIMULATION_THREAD_NAME, current_run_description, panic_message};
 
 use super::output::print_diagnostic;
 
 /// The panics that have occurred on the current thread.
 #[derive(Default)]
-struct PanicState {
-    first_message: Option<String>,
+struct ThreadPanicHistory {
+    first_panic_message: Option<String>,
     has_reported_second_panic: bool,
 }
 
 thread_local! {
-    static PANICS: RefCell<PanicState> = RefCell::default();
+    static PANICS: RefCell<ThreadPanicHistory> = RefCell::default();
 }
 
 /// Installs a panic hook that prints nothing for the first panic on a simulation thread, because that panic
@@ -24,10 +24,10 @@ thread_local! {
 ///
 /// A second panic during unwinding aborts the whole process, so the hook then prints which run caused it. A
 /// panic on any other thread is a bug in the simulator, and is printed as usual.
-pub(crate) fn install_quiet_hook() {
+pub(crate) fn install_quiet_panic_hook() {
     let default_hook = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
-        if std::thread::current().name() == Some(SIMULATION_THREAD) {
+        if std::thread::current().name() == Some(SIMULATION_THREAD_NAME) {
             PANICS.with_borrow_mut(|panics| panics.record_panic(info));
         } else {
             default_hook(info);
@@ -35,10 +35,10 @@ pub(crate) fn install_quiet_hook() {
     }));
 }
 
-impl PanicState {
+impl ThreadPanicHistory {
     fn record_panic(&mut self, info: &PanicHookInfo<'_>) {
-        match &self.first_message {
-            None => self.first_message = Some(describe_panic(info)),
+        match &self.first_panic_message {
+            None => self.first_panic_message = Some(describe_panic(info)),
             Some(first) if !self.has_reported_second_panic => {
                 let run = current_run_description().unwrap_or_else(|| "a run".to_owned());
                 print_diagnostic(format!(

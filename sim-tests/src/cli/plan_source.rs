@@ -12,20 +12,20 @@ use super::error::CliError;
 /// Returns the simulation plan that the arguments select. It is read from the `--plan` file, or else
 /// generated from the seed.
 pub(crate) fn plan_from_args(args: &PlanArgs) -> Result<Plan, CliError> {
-    check_plan_version(args.plan_version.unwrap_or(PLAN_VERSION), "the seed is for")?;
+    ensure_plan_version_matches(args.plan_version.unwrap_or(PLAN_VERSION), "the seed is for")?;
     if let Some(path) = &args.plan {
         let plan = load_plan_file(path)?;
         let level = args.level.map_or(plan.level, Level::from);
         return Ok(Plan { level, ..plan });
     }
     let scenario = args.scenario.as_deref();
-    plan_from_seed(args.seed.unwrap_or_default(), resolve_level(args.level, scenario), scenario)
+    plan_from_seed(args.seed.unwrap_or_default(), resolve_simulation_level(args.level, scenario), scenario)
 }
 
 /// Returns the simulation level given by `--level`. If that flag is absent, returns the scenario's default
 /// level, or `Level::Core` if there is no scenario.
-pub(crate) fn resolve_level(requested: Option<args::Level>, scenario: Option<&str>) -> Level {
-    let default_for_scenario = || scenario.map_or(Level::Core, scenarios::default_level);
+pub(crate) fn resolve_simulation_level(requested: Option<args::Level>, scenario: Option<&str>) -> Level {
+    let default_for_scenario = || scenario.map_or(Level::Core, scenarios::default_simulation_level);
     requested.map_or_else(default_for_scenario, Level::from)
 }
 
@@ -33,21 +33,23 @@ pub(crate) fn resolve_level(requested: Option<args::Level>, scenario: Option<&st
 /// is `None`.
 pub(crate) fn plan_from_seed(seed: u64, level: Level, scenario: Option<&str>) -> Result<Plan, CliError> {
     let Some(name) = scenario else { return Ok(generate_plan(seed, level)) };
-    scenarios::find(name)?.plan(seed, level).map_err(|error| CliError::Usage(error.to_string()))
+    scenarios::find_scenario(name)?
+        .plan_for_seed(seed, level)
+        .map_err(|error| CliError::Usage(error.to_string()))
 }
 
 fn load_plan_file(path: &Path) -> Result<Plan, CliError> {
-    let text =
-        std::fs::read_to_string(path).map_err(|error| CliError::for_file("cannot read", path, error))?;
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| CliError::from_file_error("cannot read", path, error))?;
     let invalid_plan =
         |detail: String| CliError::Usage(format!("{} is not a valid plan: {detail}", path.display()));
     let plan: Plan = serde_json::from_str(&text).map_err(|error| invalid_plan(error.to_string()))?;
-    check_plan_version(plan.version, "the plan file has")?;
-    plan_validation::validate(&plan).map_err(|error| invalid_plan(error.to_string()))?;
+    ensure_plan_version_matches(plan.version, "the plan file has")?;
+    plan_validation::validate_plan(&plan).map_err(|error| invalid_plan(error.to_string()))?;
     Ok(plan)
 }
 
-fn check_plan_version(version: u32, message_prefix: &str) -> Result<(), CliError> {
+fn ensure_plan_version_matches(version: u32, message_prefix: &str) -> Result<(), CliError> {
     if version == PLAN_VERSION {
         return Ok(());
     }

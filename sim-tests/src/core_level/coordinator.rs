@@ -8,10 +8,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use sojourn_node::config::ApiConfig;
-use sojourn_node::coordinator::{Coordinator, CoordinatorParts, Replicas};
+use sojourn_node::coordinator::{Coordinator, CoordinatorParts, ReplicaClient};
 use sojourn_node::replication::{
-    AckShortfall, Consistency, Coverage, FetchScope, Lookups, PeerRecord, Peers, ReadShortfall, coverage,
-    read_from_quorum, timeout_if_unlinked, wait_acks,
+    AckShortfall, Consistency, Coverage, FetchScope, LookupService, PeerAccess, PeerRecord, ReadShortfall,
+    compute_replica_coverage, read_from_quorum, timeout_if_unlinked, wait_for_confirmations,
 };
 use sojourn_node::security::PeerIdentity;
 use sojourn_node::session::epoch::covers;
@@ -20,8 +20,8 @@ use sojourn_node::telemetry::Readiness;
 use tokio_util::sync::CancellationToken;
 
 use super::node::{NodeContext, RunningNode};
-use super::operations::ID_KEY;
-use super::rpc::fetch_from;
+use super::operations::SESSION_ID_HASH_KEY;
+use super::rpc::fetch_records_from_replica;
 use super::world::World;
 
 /// The rate limit for lookups, in which a node asks other replicas about a session ID that it does not know.
@@ -29,56 +29,63 @@ use super::world::World;
 const LOOKUPS_PER_SECOND_MAX: u32 = 20;
 
 /// The interval between checks while a request waits for other replicas to receive a write.
-const COVERAGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const REPLICATION_PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Lets a node's `Coordinator` reach the other replicas through the simulated network.
-struct SimReplicas {
+struct SimReplicaAccess {
     world: Weak<Mutex<World>>,
-    context: Arc<NodeContext>,
+    node_context: Arc<NodeContext>,
 }
 
-impl SimReplicas {
+impl SimReplicaAccess {
     /// Calls the closure with the local node's state. Returns the default value if the node is no longer
     /// running.
-    fn with_local_node<T: Default>(&self, look: impl FnOnce(&RunningNode) -> T) -> T {
+    fn with_local_node<T: Default>(&self, inspect: impl FnOnce(&RunningNode) -> T) -> T {
         let Some(sim) = self.world.upgrade() else { return T::default() };
         let mut world = sim.lock();
-        world.running_node(self.context.process_id()).map(|running| look(running)).unwrap_or_default()
+        world.running_node(self.node_context.process_id()).map(|running| inspect(running)).unwrap_or_default()
     }
 
     fn connected_peers(&self) -> Vec<ReplicaId> {
         self.world
             .upgrade()
-            .map(|sim| sim.lock().connected_peers(self.context.process_id()))
+            .map(|sim| sim.lock().connected_peers(self.node_context.process_id()))
             .unwrap_or_default()
     }
 
-    fn freshness_by_region(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
-        let now = self.context.env.clock.monotonic();
-        let engine = &*self.context.engine;
+    fn caught_up_time_by_region(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
+        let now = self.node_context.env.clock.monotonic();
+        let engine = &*self.node_context.engine;
         self.with_local_node(|running| running.replication_core.fresh_as_of(partition, now, engine))
     }
 }
 
 #[async_trait]
-impl Peers for SimReplicas {
+impl PeerAccess for SimReplicaAccess {
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration> {
-        let now = self.context.env.clock.monotonic();
-        self.with_local_node(|running| running.replication_core.round_trips(now))
+        let now = self.node_context.env.clock.monotonic();
+        self.with_local_node(|running| running.replication_core.round_trip_times(now))
     }
 
     fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
-        self.freshness_by_region(partition)
+        self.caught_up_time_by_region(partition)
     }
 
     async fn fetch_states(&self, from: ReplicaId, keys: &[Key]) -> Option<Vec<PeerRecord>> {
-        let fetched = fetch_from(&self.world, &self.context, from, keys.to_vec(), FetchScope::State).await;
+        let fetched = fetch_records_from_replica(
+            &self.world,
+            &self.node_context,
+            from,
+            keys.to_vec(),
+            FetchScope::State,
+        )
+        .await;
         fetched.map(|(_, fetched)| fetched)
     }
 }
 
 #[async_trait]
-impl Replicas for SimReplicas {
+impl ReplicaClient for SimReplicaAccess {
     async fn wait_acks(
         &self,
         partition: Partition,
@@ -86,8 +93,11 @@ impl Replicas for SimReplicas {
         level: Consistency,
         timeout: Duration,
     ) -> Result<(), AckShortfall> {
-        let NodeContext { acks, membership, .. } = &*self.context;
-        wait_acks(acks, membership, (partition, dot), level, timeout, || self.connected_peers()).await
+        let NodeContext { write_confirmations, membership, .. } = &*self.node_context;
+        wait_for_confirmations(write_confirmations, membership, (partition, dot), level, timeout, || {
+            self.connected_peers()
+        })
+        .await
     }
 
     async fn fetch(
@@ -96,18 +106,19 @@ impl Replicas for SimReplicas {
         level: Consistency,
         timeout: Duration,
     ) -> Result<Vec<PeerRecord>, ReadShortfall> {
-        let context = &self.context;
+        let context = &self.node_context;
         let fetch_from_replica = |replica| {
-            let response = fetch_from(&self.world, context, replica, vec![key], FetchScope::State);
+            let response =
+                fetch_records_from_replica(&self.world, context, replica, vec![key], FetchScope::State);
             timeout_if_unlinked(self.connected_peers().contains(&replica), response)
         };
         let partition = context.engine.partition(&key);
-        let me = context.origin.replica;
+        let me = context.write_origin.replica;
         read_from_quorum(context.membership.clone(), me, partition, level, timeout, fetch_from_replica).await
     }
 
     fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
-        self.with_local_node(|running| running.coverage(partition, vector))
+        self.with_local_node(|running| running.replication_coverage(partition, vector))
     }
 
     async fn wait_coverage(
@@ -119,7 +130,7 @@ impl Replicas for SimReplicas {
     ) -> Coverage {
         let poll_until_reached = async {
             while !is_wanted(&self.coverage(partition, vector)) {
-                tokio::time::sleep(COVERAGE_POLL_INTERVAL).await;
+                tokio::time::sleep(REPLICATION_PROGRESS_POLL_INTERVAL).await;
             }
         };
         // A timeout is not an error: the caller gets the coverage reached so far.
@@ -128,23 +139,30 @@ impl Replicas for SimReplicas {
     }
 
     fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
-        self.freshness_by_region(partition)
+        self.caught_up_time_by_region(partition)
     }
 }
 
 impl RunningNode {
     /// Returns, for each region, whether this node knows that the region's replicas have all writes in
     /// `vector`.
-    pub(super) fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
+    pub(super) fn replication_coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
         let context = &self.context;
-        let is_covered_locally = covers(&context.engine.vector(partition), vector);
-        coverage(context.origin, &context.membership(), partition, vector, &context.acks, |replica| {
-            if replica == context.origin.replica {
-                is_covered_locally
-            } else {
-                self.replication_core.is_known_to_hold(replica, partition, vector)
-            }
-        })
+        let is_covered_locally = covers(&context.engine.advertised_vector(partition), vector);
+        compute_replica_coverage(
+            context.write_origin,
+            &context.membership(),
+            partition,
+            vector,
+            &context.write_confirmations,
+            |replica| {
+                if replica == context.write_origin.replica {
+                    is_covered_locally
+                } else {
+                    self.replication_core.is_peer_known_to_have_entries(replica, partition, vector)
+                }
+            },
+        )
     }
 }
 
@@ -152,16 +170,17 @@ impl World {
     /// Builds the `Coordinator`, which handles client requests, for a node that is starting.
     pub(super) fn build_coordinator(&self, context: &Arc<NodeContext>) -> Arc<Coordinator> {
         let NodeContext { engine, membership, env, .. } = &**context;
-        let sim_replicas = Arc::new(SimReplicas { world: self.weak_handle(), context: context.clone() });
+        let sim_replicas =
+            Arc::new(SimReplicaAccess { world: self.weak_handle(), node_context: context.clone() });
         let config = ApiConfig { lookups_per_second_max: LOOKUPS_PER_SECOND_MAX, ..ApiConfig::default() };
-        let lookups = Lookups::new(
+        let lookups = LookupService::new(
             engine.clone(),
             sim_replicas.clone(),
             membership.clone(),
             env.clone(),
             config.lookups_per_second_max,
         );
-        let region = match &context.identity {
+        let region = match &context.tls_identity {
             PeerIdentity::Node { region, .. } => region.clone(),
             PeerIdentity::Client { .. } => String::new(),
         };
@@ -173,14 +192,14 @@ impl World {
             replicas: sim_replicas,
             lookups,
             membership: membership.clone(),
-            replica: context.origin.replica,
+            replica: context.write_origin.replica,
             region,
             env: env.clone(),
             config,
             limits: SessionLimits::default(),
             counters: Arc::default(),
             readiness,
-            key_secret: ID_KEY,
+            key_secret: SESSION_ID_HASH_KEY,
             closing: CancellationToken::new(),
         }))
     }

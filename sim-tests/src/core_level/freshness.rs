@@ -10,26 +10,30 @@ use crate::record::{RegionFreshness, RunEvent};
 impl World {
     /// Records, for each region, the time up to which `node` claims to have received all writes to the
     /// partition of `session`. The API reports the same times when it serves a session that has no login.
-    pub(super) fn record_freshness(&mut self, node: NodeId, session: SessionId) {
-        let partition = self.sessions.partition(session);
-        let now = self.time.elapsed();
-        let Some(running) = self.machine(node).and_then(|machine| machine.running.as_ref()) else { return };
+    pub(super) fn record_claimed_freshness(&mut self, node: NodeId, session: SessionId) {
+        let partition = self.client_sessions.partition_of_session(session);
+        let now = self.true_time.elapsed();
+        let Some(running) = self.machine_mut(node).and_then(|machine| machine.running_process.as_ref())
+        else {
+            return;
+        };
         let engine = &*running.context.engine;
         let regions = running.replication_core.fresh_as_of(partition, now, engine).into_iter().filter_map(
             |(region, as_of)| {
-                let as_of_us = u64::try_from(as_of?.as_micros()).unwrap_or(u64::MAX);
+                let caught_up_to_us = u64::try_from(as_of?.as_micros()).unwrap_or(u64::MAX);
                 let replicas = self.replicas_in_region(node, partition, &region);
-                Some(RegionFreshness { region, as_of_us, replicas })
+                Some(RegionFreshness { region, caught_up_to_us, replicas })
             },
         );
         let regions = regions.collect();
-        self.record(RunEvent::FreshnessReported { node, session, regions });
+        self.record_event(RunEvent::FreshnessReported { node, session, regions });
     }
 
     /// Returns the nodes that replicate `partition` in `region`, according to `node`'s view of the
     /// membership.
     pub(super) fn replicas_in_region(&self, node: NodeId, partition: Partition, region: &str) -> Vec<NodeId> {
-        let running = self.nodes.get(usize::from(node.0)).and_then(|machine| machine.running.as_ref());
+        let running =
+            self.machines.get(usize::from(node.0)).and_then(|machine| machine.running_process.as_ref());
         let Some(membership) = running.map(|running| running.context.membership()) else { return Vec::new() };
         let regions = membership.layout.write_replicas(partition);
         let replicas = regions.and_then(|regions| regions.get(region)).into_iter().flatten();

@@ -25,4 +25,4 @@ pub(super) fn is_removed(state: &ClusterState, replica: ReplicaId) -> bool {
 }
 
 /// The state of a member that was permanently removed.
-pub(super) const REMOVED: NodeState = NodeState::Removed;
+pub(super) const MEMBER_STATE_REMOVED: NodeState = NodeState::Removed;

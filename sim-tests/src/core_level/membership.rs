@@ -19,12 +19,12 @@ use super::world::World;
 use crate::plan::{ClusterShape, NodeId};
 use crate::record::NodeState;
 
-const RAFT_TICK_INTERVAL_US: u64 = 250_000;
-const VOTERS_MAX: u32 = 5;
+const RAFT_ROUND_INTERVAL_US: u64 = 250_000;
+const RAFT_VOTERS_MAX: u32 = 5;
 const PROPOSE_TIMEOUT_US: u64 = 10_000_000;
 
 /// A membership change that is waiting to be committed.
-struct Proposal {
+struct MembershipProposal {
     /// The node that proposed the change, or `None` if the simulated operator did. Network partitions do not
     /// affect the operator.
     proposer: Option<NodeId>,
@@ -37,10 +37,10 @@ struct Proposal {
 /// wait to be committed.
 #[derive(Default)]
 pub(super) struct SimRaft {
-    committed: Arc<ClusterState>,
+    committed_state: Arc<ClusterState>,
     /// The `Membership` derived from `committed`, computed on first use.
     cached_membership: Option<Arc<Membership>>,
-    proposals: Vec<Proposal>,
+    pending_proposals: Vec<MembershipProposal>,
     /// Every replica that was ever removed. A replica stays in this set even if a later cluster state lists
     /// it as a member.
     removed_replicas: BTreeSet<ReplicaId>,
@@ -48,49 +48,50 @@ pub(super) struct SimRaft {
 
 impl SimRaft {
     pub(super) fn committed_state(&self) -> Arc<ClusterState> {
-        self.committed.clone()
+        self.committed_state.clone()
     }
 
     /// Returns the membership as a fully up-to-date node sees it.
     pub(super) fn committed_membership(&mut self) -> Arc<Membership> {
-        let committed = &self.committed;
+        let committed = &self.committed_state;
         self.cached_membership.get_or_insert_with(|| Arc::new(Membership::from(&**committed))).clone()
     }
 
     /// Adds one of the plan's initial nodes as an active member. The first node bootstraps the cluster.
     pub(super) fn add_initial_node(&mut self, shape: &ClusterShape, node: JoinCandidate) {
-        let change = if self.committed.is_bootstrapped() {
+        let change = if self.committed_state.is_bootstrapped() {
             Change::Join(node)
         } else {
             let partition_count = shape.partition_count;
             let replicas_per_region = shape.replicas_per_region;
             Change::Found { cluster_id: CLUSTER_ID.into(), partition_count, replicas_per_region, node }
         };
-        if let ChangeOutcome::Joined { replica } = self.commit(&change) {
-            self.commit(&Change::Activate { replica });
+        if let ChangeOutcome::Joined { replica } = self.commit_change(&change) {
+            self.commit_change(&Change::Activate { replica });
         }
     }
 
     /// Completes the initial assignment of partitions to nodes, so that the run starts without rebalancing.
     /// To do so, commits `Change::Synced` for every replica that has not yet reported having its data.
     pub(super) fn finish_initial_rebalancing(&mut self) {
-        while let Some(next) = self.committed.layout().next {
+        while let Some(next) = self.committed_state.layout().next {
             let Some(replica) = next.unsynced.first().copied() else { return };
-            self.commit(&Change::Synced { replica, layout_version: next.version });
+            self.commit_change(&Change::Synced { replica, layout_version: next.version });
         }
     }
 
     /// Applies a membership change to the committed cluster state. The state's version number (`epoch`)
     /// increases only if the change had an effect.
-    fn commit(&mut self, change: &Change) -> ChangeOutcome {
-        let change = change.with_resolved_weight(&self.committed.nodes);
-        let (mut state, outcome) = (*self.committed).clone().apply(&change);
-        let is_unchanged = ClusterState { epoch: self.committed.epoch, ..state.clone() } == *self.committed;
+    fn commit_change(&mut self, change: &Change) -> ChangeOutcome {
+        let change = change.with_resolved_weight(&self.committed_state.nodes);
+        let (mut state, outcome) = (*self.committed_state).clone().apply(&change);
+        let is_unchanged =
+            ClusterState { epoch: self.committed_state.epoch, ..state.clone() } == *self.committed_state;
         if !is_unchanged {
-            state.epoch = self.committed.epoch + 1;
+            state.epoch = self.committed_state.epoch + 1;
             let removed = state.nodes.values().filter(|node| node.state == Member::Removed);
             self.removed_replicas.extend(removed.map(|node| node.replica));
-            self.committed = Arc::new(state);
+            self.committed_state = Arc::new(state);
             self.cached_membership = None;
         }
         outcome
@@ -103,42 +104,47 @@ impl SimRaft {
 
     /// Returns the simulated node whose address the committed membership lists for `replica`.
     pub(super) fn node_of_replica(&self, replica: ReplicaId) -> Option<NodeId> {
-        parse_node_address(&self.committed.nodes.get(&replica)?.address)
+        parse_node_address(&self.committed_state.nodes.get(&replica)?.address)
     }
 }
 
 impl World {
     /// Proposes a membership change. The returned channel closes without an outcome if the change is not
     /// committed within `PROPOSE_TIMEOUT_US`.
-    pub(super) fn propose(
+    pub(super) fn propose_membership_change(
         &mut self,
         proposer: Option<NodeId>,
         change: Change,
     ) -> oneshot::Receiver<ChangeOutcome> {
         let (outcome_sender, outcome) = oneshot::channel();
         let deadline_us = self.now_us() + PROPOSE_TIMEOUT_US;
-        self.raft.proposals.push(Proposal { proposer, change, outcome_sender, deadline_us });
+        self.raft.pending_proposals.push(MembershipProposal {
+            proposer,
+            change,
+            outcome_sender,
+            deadline_us,
+        });
         outcome
     }
 
     /// Simulates one round of Raft, and schedules the next round. Commits the proposals whose proposer can
     /// reach the leader, and sends the committed state to the nodes.
-    pub(super) fn tick_raft(&mut self) {
-        self.schedule_after_us(RAFT_TICK_INTERVAL_US, World::tick_raft);
+    pub(super) fn run_raft_round(&mut self) {
+        self.schedule_after_us(RAFT_ROUND_INTERVAL_US, World::run_raft_round);
         let now_us = self.now_us();
-        self.raft.proposals.retain(|proposal| proposal.deadline_us > now_us);
-        let Some(leader) = self.find_leader() else { return };
-        let proposals = std::mem::take(&mut self.raft.proposals);
+        self.raft.pending_proposals.retain(|proposal| proposal.deadline_us > now_us);
+        let Some(leader) = self.find_raft_leader() else { return };
+        let proposals = std::mem::take(&mut self.raft.pending_proposals);
         for proposal in proposals {
             if proposal
                 .proposer
                 .is_some_and(|from| from != leader && !self.network.are_connected(from, leader))
             {
-                self.raft.proposals.push(proposal);
+                self.raft.pending_proposals.push(proposal);
                 continue;
             }
-            let outcome = self.raft.commit(&proposal.change);
-            self.trace(&("commit", self.raft.committed.epoch, format!("{outcome:?}")));
+            let outcome = self.raft.commit_change(&proposal.change);
+            self.add_to_trace_hash(&("commit", self.raft.committed_state.epoch, format!("{outcome:?}")));
             let delay_us = proposal.proposer.map_or(0, |from| self.sample_latency_us(leader, from));
             self.schedule_after_us(delay_us, move |_| drop(proposal.outcome_sender.send(outcome)));
         }
@@ -148,14 +154,18 @@ impl World {
 
     /// Returns the node that acts as Raft leader: the first running voter that can reach a majority of the
     /// voters, counting itself.
-    fn find_leader(&mut self) -> Option<NodeId> {
-        let voters = desired_voters(&self.raft.committed.nodes, VOTERS_MAX);
+    fn find_raft_leader(&mut self) -> Option<NodeId> {
+        let voters = desired_voters(&self.raft.committed_state.nodes, RAFT_VOTERS_MAX);
         let machines: Vec<NodeId> =
             voters.iter().filter_map(|voter| self.raft.node_of_replica(*voter)).collect();
         let up: Vec<NodeId> = machines
             .iter()
             .copied()
-            .filter(|node| self.nodes.get(usize::from(node.0)).is_some_and(super::node::Machine::is_up))
+            .filter(|node| {
+                self.machines
+                    .get(usize::from(node.0))
+                    .is_some_and(super::node::SimMachine::is_running_and_unpaused)
+            })
             .collect();
         let reaches_majority = |node: &NodeId| {
             let reachable_count = up
@@ -173,13 +183,15 @@ impl World {
         let state = self.raft.committed_state();
         let joining = state.nodes.values().filter(|node| node.state == Member::Joining);
         let ready = joining.filter_map(|node| {
-            let machine = self.nodes.get(usize::from(parse_node_address(&node.address)?.0))?;
+            let machine = self.machines.get(usize::from(parse_node_address(&node.address)?.0))?;
             let is_caught_up = machine.cluster_state.as_ref().is_some_and(|known| known.epoch == state.epoch);
-            (is_caught_up && machine.is_up() && self.network.are_connected(leader, machine.id))
-                .then_some(node.replica)
+            (is_caught_up
+                && machine.is_running_and_unpaused()
+                && self.network.are_connected(leader, machine.id))
+            .then_some(node.replica)
         });
         if let Some(replica) = ready.into_iter().next() {
-            self.raft.commit(&Change::Activate { replica });
+            self.raft.commit_change(&Change::Activate { replica });
         }
     }
 
@@ -189,13 +201,14 @@ impl World {
         let state = self.raft.committed_state();
         let view = self.raft.committed_membership();
         let behind: Vec<(NodeId, u64)> = self
-            .nodes
+            .machines
             .iter()
             .filter(|machine| {
-                machine.is_up() && (machine.id == leader || self.network.are_connected(leader, machine.id))
+                machine.is_running_and_unpaused()
+                    && (machine.id == leader || self.network.are_connected(leader, machine.id))
             })
             .filter(|machine| machine.cluster_state.as_ref().is_none_or(|known| known.epoch < state.epoch))
-            .map(super::node::Machine::process_id)
+            .map(super::node::SimMachine::process_id)
             .collect();
         for process in behind {
             let delay_us = if process.0 == leader { 0 } else { self.sample_latency_us(leader, process.0) };
@@ -214,13 +227,13 @@ impl World {
         state: Arc<ClusterState>,
         membership: Arc<Membership>,
     ) {
-        let Some(machine) = self.machine(process.0) else { return };
+        let Some(machine) = self.machine_mut(process.0) else { return };
         if machine.cluster_state.as_ref().is_some_and(|known| known.epoch >= state.epoch) {
             return;
         }
         machine.cluster_state = Some(state.clone());
-        let Some(running) = &machine.running else { return };
-        let me = running.context.origin;
+        let Some(running) = &machine.running_process else { return };
+        let me = running.context.write_origin;
         if layout::is_removed(&state, me.replica) {
             return self.exit_process(process.0, NodeState::Removed);
         }
@@ -233,13 +246,16 @@ impl World {
     /// Sets a node's state to `Up` if it is a serving member with a healthy disk and a trusted clock, and to
     /// `Unready` otherwise. A paused node keeps its state.
     pub(super) fn update_readiness(&mut self, node: NodeId) {
-        let Some(running) = self.machine(node).and_then(|machine| machine.running.as_ref()) else { return };
-        let ready = running.context.membership().serves_traffic(running.context.origin.replica);
+        let Some(running) = self.machine_mut(node).and_then(|machine| machine.running_process.as_ref())
+        else {
+            return;
+        };
+        let ready = running.context.membership().serves_traffic(running.context.write_origin.replica);
         let engine = &running.context.engine;
-        let healthy = engine.health().is_ok() && engine.trusted_wall_ms().is_ok();
-        let paused = self.machine(node).is_some_and(|machine| machine.is_paused);
+        let healthy = engine.check_writable().is_ok() && engine.trusted_wall_ms().is_ok();
+        let paused = self.machine_mut(node).is_some_and(|machine| machine.is_paused);
         if !paused {
-            self.set_state(node, if ready && healthy { NodeState::Up } else { NodeState::Unready });
+            self.set_node_state(node, if ready && healthy { NodeState::Up } else { NodeState::Unready });
         }
     }
 }

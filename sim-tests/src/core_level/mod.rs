@@ -44,7 +44,7 @@ pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunErro
     let seed = RngSeed::from_bytes(&plan.seed.to_le_bytes());
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).rng_seed(seed).build();
     let runtime = runtime.map_err(|error| RunError(error.to_string()))?;
-    let outcome = runtime.block_on(run_world(plan, recorder));
+    let outcome = runtime.block_on(run_simulation(plan, recorder));
     // Drop the remaining tasks, so that none outlives the run.
     drop(runtime);
     outcome
@@ -52,7 +52,7 @@ pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunErro
 
 /// Bootstraps the cluster, and then runs the simulation's phases (chaos, heal, liveness and comparison)
 /// concurrently with the event loop.
-async fn run_world(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
+async fn run_simulation(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
     let sim = World::new(plan, recorder);
     {
         let mut world = sim.lock();
@@ -65,10 +65,10 @@ async fn run_world(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunErr
         for node in nodes {
             world.start_node(node);
         }
-        world.tick_raft();
+        world.run_raft_round();
     }
     let phases = async {
-        let outcome = phases::run(&sim).await;
+        let outcome = phases::run_all_phases(&sim).await;
         sim.lock().end_run();
         outcome
     };
@@ -81,6 +81,6 @@ async fn run_world(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunErr
     };
     result?;
     let placeholder = Recorder::new(plan, false);
-    let (recorder, simulated_us) = sim.lock().finish(placeholder);
+    let (recorder, simulated_us) = sim.lock().tear_down(placeholder);
     Ok(recorder.finish(simulated_us))
 }

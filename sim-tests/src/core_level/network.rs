@@ -6,26 +6,26 @@ use sojourn_node::env::{Rng, StdRng};
 use tokio::sync::Notify;
 
 use super::world::World;
-use crate::plan::{LatencyRange, NodeId, PartitionMode, Plan};
+use crate::plan::{LatencyRange, NetworkPartitionMode, NodeId, Plan};
 
 /// Whether messages from one node currently reach another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PathState {
+pub(super) enum Reachability {
     /// Messages are delivered.
-    Open,
+    Reachable,
     /// A network partition drops or delays the messages. `fault` is its index in the plan's list of faults.
-    Blocked { fault: usize, mode: PartitionMode },
+    Blocked { fault: usize, mode: NetworkPartitionMode },
 }
 
 /// The nodes between which a network partition blocks messages.
 #[derive(Clone, Debug)]
-pub(super) enum PartitionScope {
+pub(super) enum NetworkPartitionScope {
     /// Separates the region with this index from all other regions.
     Region(usize),
     /// Separates the listed nodes from all other nodes.
     Nodes(Vec<NodeId>),
     /// Separates `left` from all other nodes, except that both sides can still reach `bridge`.
-    Bridged { bridge: NodeId, left: Vec<NodeId> },
+    SplitExceptBridge { bridge: NodeId, left: Vec<NodeId> },
     /// Blocks only the messages that `from` sends to `to`.
     OneWay { from: NodeId, to: NodeId },
 }
@@ -33,36 +33,36 @@ pub(super) enum PartitionScope {
 /// The effect of a fault on the network.
 #[derive(Clone, Debug)]
 pub(super) enum NetworkFault {
-    Partition(PartitionScope, PartitionMode),
-    Loss { permille: u16 },
-    Duplicate { permille: u16 },
-    Reorder { permille: u16 },
-    Delay { extra_ms: u64 },
+    Partition(NetworkPartitionScope, NetworkPartitionMode),
+    PacketLoss { permille: u16 },
+    DuplicateBatches { permille: u16 },
+    ReorderEntries { permille: u16 },
+    CrossRegionDelay { extra_ms: u64 },
 }
 
 /// The network's topology, latencies and active faults.
 pub(super) struct NetworkModel {
     /// The region index of each node, indexed by node ID.
     pub(super) node_regions: Vec<usize>,
-    lan_latency: LatencyRange,
-    wan_latency: LatencyRange,
+    intra_region_latency: LatencyRange,
+    cross_region_latency: LatencyRange,
     /// The active network faults, each paired with its index in the plan's list of faults.
     active_faults: Vec<(usize, NetworkFault)>,
     /// Wakes the tasks that wait to deliver a message. It is notified when a network fault ends, and when a
     /// node resumes or stops.
-    pub(super) unblocked: Arc<Notify>,
+    pub(super) delivery_unblocked_notify: Arc<Notify>,
 }
 
 impl NetworkModel {
     pub(super) fn new(plan: &Plan) -> Self {
-        let lan_latency = plan.shape.lan;
-        let wan_latency = plan.shape.wan;
+        let intra_region_latency = plan.shape.lan;
+        let cross_region_latency = plan.shape.wan;
         Self {
             node_regions: Vec::new(),
-            lan_latency,
-            wan_latency,
+            intra_region_latency,
+            cross_region_latency,
             active_faults: Vec::new(),
-            unblocked: Arc::default(),
+            delivery_unblocked_notify: Arc::default(),
         }
     }
 
@@ -72,7 +72,7 @@ impl NetworkModel {
 
     pub(super) fn remove_fault(&mut self, fault: usize) {
         self.active_faults.retain(|(index, _)| *index != fault);
-        self.unblocked.notify_waiters();
+        self.delivery_unblocked_notify.notify_waiters();
     }
 
     fn region_of(&self, node: NodeId) -> usize {
@@ -83,29 +83,32 @@ impl NetworkModel {
         self.region_of(from) != self.region_of(to)
     }
 
-    pub(super) fn path_state(&self, from: NodeId, to: NodeId) -> PathState {
-        let blocks = |scope: &PartitionScope| match scope {
-            PartitionScope::Region(region) => {
+    pub(super) fn reachability(&self, from: NodeId, to: NodeId) -> Reachability {
+        let blocks = |scope: &NetworkPartitionScope| match scope {
+            NetworkPartitionScope::Region(region) => {
                 (self.region_of(from) == *region) != (self.region_of(to) == *region)
             }
-            PartitionScope::Nodes(left) => left.contains(&from) != left.contains(&to),
-            PartitionScope::Bridged { bridge, left } => {
+            NetworkPartitionScope::Nodes(left) => left.contains(&from) != left.contains(&to),
+            NetworkPartitionScope::SplitExceptBridge { bridge, left } => {
                 from != *bridge && to != *bridge && left.contains(&from) != left.contains(&to)
             }
-            PartitionScope::OneWay { from: sender, to: receiver } => (from, to) == (*sender, *receiver),
+            NetworkPartitionScope::OneWay { from: sender, to: receiver } => {
+                (from, to) == (*sender, *receiver)
+            }
         };
         let blocked = self.active_faults.iter().find_map(|(fault, effect)| match effect {
-            NetworkFault::Partition(scope, cut) if blocks(scope) => {
-                Some(PathState::Blocked { fault: *fault, mode: *cut })
+            NetworkFault::Partition(scope, partition_mode) if blocks(scope) => {
+                Some(Reachability::Blocked { fault: *fault, mode: *partition_mode })
             }
             _ => None,
         });
-        blocked.unwrap_or(PathState::Open)
+        blocked.unwrap_or(Reachability::Reachable)
     }
 
     /// Returns whether messages pass between two nodes in both directions.
     pub(super) fn are_connected(&self, one: NodeId, other: NodeId) -> bool {
-        self.path_state(one, other) == PathState::Open && self.path_state(other, one) == PathState::Open
+        self.reachability(one, other) == Reachability::Reachable
+            && self.reachability(other, one) == Reachability::Reachable
     }
 
     /// Returns a random latency for one message, in microseconds. If a delay fault increased the latency,
@@ -117,12 +120,12 @@ impl NetworkModel {
         rng: &mut StdRng,
     ) -> (u64, Option<usize>) {
         if !self.is_cross_region(from, to) {
-            return (sample_range_us(self.lan_latency, rng), None);
+            return (sample_latency_in_range_us(self.intra_region_latency, rng), None);
         }
         let mut delaying_fault = None;
-        let mut latency_us = sample_range_us(self.wan_latency, rng);
+        let mut latency_us = sample_latency_in_range_us(self.cross_region_latency, rng);
         for (fault, effect) in &self.active_faults {
-            if let NetworkFault::Delay { extra_ms } = effect {
+            if let NetworkFault::CrossRegionDelay { extra_ms } = effect {
                 latency_us += extra_ms * 1_000;
                 delaying_fault = Some(*fault);
             }
@@ -132,13 +135,13 @@ impl NetworkModel {
 
     /// Returns a random latency between a client and a node in the same region, in microseconds.
     pub(super) fn sample_client_latency_us(&self, rng: &mut StdRng) -> u64 {
-        sample_range_us(self.lan_latency, rng)
+        sample_latency_in_range_us(self.intra_region_latency, rng)
     }
 
     /// Decides randomly whether each active fault affects a message, and returns the index of the first fault
     /// that does. `permille_of` returns a fault's probability in parts per thousand, or `None` to ignore the
     /// fault.
-    pub(super) fn roll_for_fault(
+    pub(super) fn sample_fault_for_message(
         &self,
         rng: &mut StdRng,
         permille_of: impl Fn(&NetworkFault) -> Option<u16>,
@@ -150,7 +153,7 @@ impl NetworkModel {
     }
 }
 
-fn sample_range_us(latency: LatencyRange, rng: &mut StdRng) -> u64 {
+fn sample_latency_in_range_us(latency: LatencyRange, rng: &mut StdRng) -> u64 {
     rng.random_range(latency.us_min..=latency.us_max.max(latency.us_min))
 }
 
@@ -160,7 +163,7 @@ impl World {
     pub(super) fn sample_latency_us(&mut self, from: NodeId, to: NodeId) -> u64 {
         let (latency_us, delaying_fault) = self.network.sample_latency_us(from, to, &mut self.rng);
         if let Some(fault) = delaying_fault {
-            self.mark_fault_observed(fault);
+            self.record_fault_had_effect(fault);
         }
         latency_us
     }

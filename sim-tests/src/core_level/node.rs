@@ -7,8 +7,8 @@ use sojourn_node::coordinator::Coordinator;
 use sojourn_node::engine::Engine;
 use sojourn_node::env::{Environment, StdRng};
 use sojourn_node::membership::{ClusterState, LocalNode, Membership, MembershipWatch};
-use sojourn_node::replication::core::Core;
-use sojourn_node::replication::{Acks, LinkOrigin, ReplicationConfig};
+use sojourn_node::replication::core::ReplicationCore;
+use sojourn_node::replication::{ConfirmationTracker, LinkIdentity, ReplicationConfig};
 use sojourn_node::security::PeerIdentity;
 use sojourn_node::session::Origin;
 use sojourn_node::store::{Crash, SimDisk};
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use super::clock::NodeClock;
 use super::environment::build_environment;
-use super::tasks::{DiskLatency, TaskGroup};
+use super::tasks::{DiskLatencyModel, TaskGroup};
 use super::world::{World, derive_seed};
 use crate::plan::NodeId;
 use crate::record::{DiskLoss, NodeState, RunEvent};
@@ -29,11 +29,11 @@ pub(super) const CLUSTER_ID: &str = "sim";
 pub(super) type DeferredAction = Box<dyn FnOnce(&mut World) + Send>;
 
 /// The state of a simulated node that persists across restarts, such as its disk and clock.
-pub(super) struct Machine {
+pub(super) struct SimMachine {
     pub(super) id: NodeId,
     pub(super) name: String,
     /// The index of the node's region in the plan's list of regions.
-    pub(super) region: usize,
+    pub(super) region_index: usize,
     pub(super) region_name: String,
     pub(super) zone: String,
     pub(super) disk: SimDisk,
@@ -41,17 +41,17 @@ pub(super) struct Machine {
     /// disk.
     pub(super) cluster_state: Option<Arc<ClusterState>>,
     pub(super) clock: Arc<NodeClock>,
-    pub(super) disk_latency: Arc<DiskLatency>,
+    pub(super) disk_latency: Arc<DiskLatencyModel>,
     /// A counter that increases whenever the node's process starts or stops. Events scheduled under an older
     /// value belong to an earlier process, and are ignored.
-    pub(super) generation: u64,
+    pub(super) process_generation: u64,
     pub(super) tasks: TaskGroup,
     pub(super) is_paused: bool,
-    pub(super) deferred_actions: Vec<DeferredAction>,
-    pub(super) running: Option<RunningNode>,
+    pub(super) actions_awaiting_resume: Vec<DeferredAction>,
+    pub(super) running_process: Option<RunningNode>,
     pub(super) state: NodeState,
     /// Whether the node is permanently gone and must never start again.
-    pub(super) is_retired: bool,
+    pub(super) is_decommissioned: bool,
     /// Whether the cluster must reject this node, because its disk was wiped or cloned.
     pub(super) must_be_rejected: bool,
 }
@@ -60,25 +60,25 @@ pub(super) struct Machine {
 pub(super) struct RunningNode {
     pub(super) context: Arc<NodeContext>,
     pub(super) coordinator: Arc<Coordinator>,
-    pub(super) replication_core: Core,
+    pub(super) replication_core: ReplicationCore,
     pub(super) membership_sender: watch::Sender<Arc<Membership>>,
     /// Whether the node is proposing `Change::Synced`, which reports that it has received the data of its
     /// newly assigned partitions.
-    pub(super) is_reporting_sync: bool,
+    pub(super) is_proposing_synced_change: bool,
     /// Whether the node is asking other replicas if its idle sessions have expired, so that it can drop their
     /// content.
-    pub(super) is_lapsing: bool,
+    pub(super) is_expiring_idle_sessions: bool,
     pub(super) rng: StdRng,
-    pub(super) links: BTreeMap<sojourn_node::session::ReplicaId, OpenLink>,
-    pub(super) links_opened: u64,
+    pub(super) links_by_peer: BTreeMap<sojourn_node::session::ReplicaId, OpenLink>,
+    pub(super) opened_link_count: u64,
     /// The peak number of bytes buffered for any one peer since the observer last sampled this node. It is
     /// updated after each local write.
-    pub(super) buffered_bytes_max: u64,
+    pub(super) peak_peer_buffer_bytes: u64,
     /// The peers whose current link to this node was opened by the peer. This node does not dial such a peer
     /// until that link closes.
-    pub(super) accepted_peers: BTreeSet<sojourn_node::session::ReplicaId>,
+    pub(super) peers_with_inbound_link: BTreeSet<sojourn_node::session::ReplicaId>,
     /// The peers that this node dials, each with the backoff before its next attempt, in milliseconds.
-    pub(super) dial_backoff_ms: BTreeMap<sojourn_node::session::ReplicaId, u64>,
+    pub(super) dial_backoff_ms_by_peer: BTreeMap<sojourn_node::session::ReplicaId, u64>,
 }
 
 /// An open replication connection to a peer. It maps the link ID that the replication logic uses to this
@@ -88,28 +88,28 @@ pub(super) struct OpenLink {
     pub(super) id: u64,
     pub(super) connection_id: u64,
     /// The index of this node's end of the connection: 0 if it dialed, and 1 if it accepted.
-    pub(super) side: usize,
-    pub(super) origin: LinkOrigin,
+    pub(super) connection_side: usize,
+    pub(super) link_origin: LinkIdentity,
 }
 
 /// The identity and handles that all tasks of a running node share.
 pub(super) struct NodeContext {
-    pub(super) node: NodeId,
-    pub(super) generation: u64,
-    pub(super) origin: Origin,
+    pub(super) node_id: NodeId,
+    pub(super) process_generation: u64,
+    pub(super) write_origin: Origin,
     pub(super) engine: Arc<Engine>,
     pub(super) env: Environment,
-    pub(super) acks: Acks,
+    pub(super) write_confirmations: ConfirmationTracker,
     pub(super) membership: MembershipWatch,
-    pub(super) config: Arc<ReplicationConfig>,
-    pub(super) identity: PeerIdentity,
+    pub(super) replication_config: Arc<ReplicationConfig>,
+    pub(super) tls_identity: PeerIdentity,
 }
 
 impl RunningNode {
     /// Returns the size of the largest per-peer buffer, in bytes.
     pub(super) fn largest_peer_buffer_bytes(&self) -> u64 {
         let engine = &self.context.engine;
-        let peers = self.replication_core.peers(self.context.env.clock.monotonic(), &**engine);
+        let peers = self.replication_core.peer_states(self.context.env.clock.monotonic(), &**engine);
         peers.iter().map(|peer| peer.buffered_bytes).max().unwrap_or_default()
     }
 }
@@ -122,18 +122,18 @@ impl NodeContext {
     /// Returns the node ID and the process generation, which distinguishes this process from the node's
     /// earlier and later processes.
     pub(super) fn process_id(&self) -> (NodeId, u64) {
-        (self.node, self.generation)
+        (self.node_id, self.process_generation)
     }
 }
 
-impl Machine {
+impl SimMachine {
     /// Returns the node ID and the process generation, which distinguishes the current process from the
     /// node's earlier processes.
     pub(super) fn process_id(&self) -> (NodeId, u64) {
-        (self.id, self.generation)
+        (self.id, self.process_generation)
     }
 
-    pub(super) fn local_node(&self) -> LocalNode {
+    pub(super) fn local_node_settings(&self) -> LocalNode {
         LocalNode {
             zone: self.zone.clone(),
             cluster_id: CLUSTER_ID.into(),
@@ -149,8 +149,8 @@ impl Machine {
         }
     }
 
-    pub(super) fn is_up(&self) -> bool {
-        self.running.is_some() && !self.is_paused
+    pub(super) fn is_running_and_unpaused(&self) -> bool {
+        self.running_process.is_some() && !self.is_paused
     }
 }
 
@@ -166,30 +166,31 @@ pub(super) fn parse_node_address(address: &str) -> Option<NodeId> {
 
 impl World {
     /// Adds a stopped machine with an empty disk and a clock offset of `offset_ms`.
-    pub(super) fn add_machine(&mut self, region: usize, offset_ms: i64) -> NodeId {
-        let id = NodeId(u16::try_from(self.nodes.len()).unwrap_or(u16::MAX));
+    pub(super) fn add_machine(&mut self, region_index: usize, offset_ms: i64) -> NodeId {
+        let id = NodeId(u16::try_from(self.machines.len()).unwrap_or(u16::MAX));
         let disk_latency =
-            DiskLatency::new(self.plan.shape.sync_us, derive_seed(&self.plan, &format!("disk {id}")));
+            DiskLatencyModel::new(self.plan.shape.sync_us, derive_seed(&self.plan, &format!("disk {id}")));
         let disk_latency = Arc::new(disk_latency);
-        let region_name = self.plan.shape.regions.get(region).map(|region| region.name.clone());
-        self.network.node_regions.push(region);
-        self.nodes.push(Machine {
+        let region_name =
+            self.plan.shape.regions.get(region_index).map(|region_index| region_index.name.clone());
+        self.network.node_regions.push(region_index);
+        self.machines.push(SimMachine {
             id,
             name: format!("n{}", id.0),
-            region,
+            region_index,
             region_name: region_name.unwrap_or_default(),
             zone: self.plan.zone_name(id),
             disk: SimDisk::new(),
             cluster_state: None,
-            clock: Arc::new(NodeClock::new(self.time, offset_ms)),
+            clock: Arc::new(NodeClock::new(self.true_time, offset_ms)),
             tasks: TaskGroup::new(disk_latency.clone()),
             disk_latency,
-            generation: 0,
+            process_generation: 0,
             is_paused: false,
-            deferred_actions: Vec::new(),
-            running: None,
+            actions_awaiting_resume: Vec::new(),
+            running_process: None,
             state: NodeState::Down,
-            is_retired: false,
+            is_decommissioned: false,
             must_be_rejected: false,
         });
         id
@@ -198,65 +199,65 @@ impl World {
     /// Returns a node's in-memory state, or `None` if the process that `generation` identifies is no longer
     /// running.
     pub(super) fn running_node(&mut self, (node, generation): (NodeId, u64)) -> Option<&mut RunningNode> {
-        let machine = self.machine(node).filter(|machine| machine.generation == generation)?;
-        machine.running.as_mut()
+        let machine = self.machine_mut(node).filter(|machine| machine.process_generation == generation)?;
+        machine.running_process.as_mut()
     }
 
     /// Prepares a new process on `node`: kills the tasks of the previous process, and increments the process
     /// generation. Returns the new process's `Environment`.
-    pub(super) fn start_generation(&mut self, node: NodeId) -> Option<Environment> {
-        let label = format!("{node} life {}", self.machine(node)?.generation + 1);
+    pub(super) fn prepare_new_process(&mut self, node: NodeId) -> Option<Environment> {
+        let label = format!("{node} life {}", self.machine_mut(node)?.process_generation + 1);
         let seed = derive_seed(&self.plan, &label);
-        let machine = self.machine(node)?;
+        let machine = self.machine_mut(node)?;
         machine.tasks.kill();
-        machine.generation += 1;
+        machine.process_generation += 1;
         machine.is_paused = false;
         machine.tasks = TaskGroup::new(machine.disk_latency.clone());
         Some(build_environment(machine.clock.clone(), machine.tasks.clone(), seed))
     }
 
-    pub(super) fn set_state(&mut self, node: NodeId, state: NodeState) {
-        let Some(machine) = self.machine(node) else { return };
+    pub(super) fn set_node_state(&mut self, node: NodeId, state: NodeState) {
+        let Some(machine) = self.machine_mut(node) else { return };
         if machine.state != state {
             machine.state = state;
-            self.record(RunEvent::NodeStateChanged { node, state });
+            self.record_event(RunEvent::NodeStateChanged { node, state });
         }
     }
 
     /// Stops all tasks of a machine immediately, without notifying its peers.
-    fn stop_silently(&mut self, node: NodeId, state: NodeState) {
-        let Some(machine) = self.machine(node) else { return };
+    fn stop_node_silently(&mut self, node: NodeId, state: NodeState) {
+        let Some(machine) = self.machine_mut(node) else { return };
         machine.tasks.kill();
-        machine.generation += 1;
-        machine.running = None;
+        machine.process_generation += 1;
+        machine.running_process = None;
         machine.is_paused = false;
-        machine.deferred_actions.clear();
-        self.set_state(node, state);
-        self.network.unblocked.notify_waiters();
+        machine.actions_awaiting_resume.clear();
+        self.set_node_state(node, state);
+        self.network.delivery_unblocked_notify.notify_waiters();
     }
 
     /// Simulates a power loss on `node`, which discards unsynced data. If `torn` is true, a random part of
     /// the unsynced data may survive.
     pub(super) fn cut_power(&mut self, node: NodeId, torn: bool) {
         let crash = if torn { Crash::Torn { seed: self.rng.random() } } else { Crash::Clean };
-        let Some(machine) = self.machine(node) else { return };
+        let Some(machine) = self.machine_mut(node) else { return };
         machine.disk.crash(crash);
-        let was_up = machine.running.is_some();
-        self.stop_silently(node, NodeState::Down);
+        let was_up = machine.running_process.is_some();
+        self.stop_node_silently(node, NodeState::Down);
         if was_up {
-            self.record(RunEvent::DiskDataLost { node, loss: DiskLoss::Unsynced });
+            self.record_event(RunEvent::DiskDataLost { node, loss: DiskLoss::UnsyncedWrites });
         }
     }
 
     /// Kills a machine's process. The disk keeps everything written to it, but writes still buffered in
     /// memory are lost.
     pub(super) fn kill_process(&mut self, node: NodeId) {
-        let Some(machine) = self.machine(node) else { return };
-        let was_up = machine.running.is_some();
+        let Some(machine) = self.machine_mut(node) else { return };
+        let was_up = machine.running_process.is_some();
         self.close_node_connections(node);
-        self.stop_silently(node, NodeState::Down);
+        self.stop_node_silently(node, NodeState::Down);
         if was_up {
-            self.record(RunEvent::DiskDataLost { node, loss: DiskLoss::Unsynced });
+            self.record_event(RunEvent::DiskDataLost { node, loss: DiskLoss::UnsyncedWrites });
         }
     }
 
@@ -264,39 +265,43 @@ impl World {
     /// process that exits by itself, for example after the cluster rejected it.
     pub(super) fn exit_process(&mut self, node: NodeId, state: NodeState) {
         self.close_node_connections(node);
-        self.stop_silently(node, state);
+        self.stop_node_silently(node, state);
     }
 
     /// Shuts a node down gracefully, and then starts it again.
-    pub(super) fn restart(&mut self, node: NodeId) {
-        let Some(running) = self.machine(node).and_then(|machine| machine.running.take()) else { return };
+    pub(super) fn restart_node_gracefully(&mut self, node: NodeId) {
+        let Some(running) = self.machine_mut(node).and_then(|machine| machine.running_process.take()) else {
+            return;
+        };
         self.close_node_connections(node);
-        self.set_state(node, NodeState::Down);
+        self.set_node_state(node, NodeState::Down);
         let process = running.context.process_id();
         let engine = running.context.engine.clone();
         let shutdown = async move { engine.shutdown().await };
         self.run_on_node(process, shutdown, move |world, ()| {
-            world.stop_silently(node, NodeState::Down);
+            world.stop_node_silently(node, NodeState::Down);
             world.start_node(node);
         });
     }
 
-    pub(super) fn pause(&mut self, node: NodeId) {
-        let Some(machine) = self.machine(node).filter(|machine| machine.is_up()) else { return };
+    pub(super) fn pause_node(&mut self, node: NodeId) {
+        let Some(machine) = self.machine_mut(node).filter(|machine| machine.is_running_and_unpaused()) else {
+            return;
+        };
         machine.is_paused = true;
         machine.tasks.pause();
-        self.set_state(node, NodeState::Paused);
+        self.set_node_state(node, NodeState::Paused);
     }
 
-    pub(super) fn resume(&mut self, node: NodeId) {
-        let Some(machine) = self.machine(node).filter(|machine| machine.is_paused) else { return };
+    pub(super) fn resume_node(&mut self, node: NodeId) {
+        let Some(machine) = self.machine_mut(node).filter(|machine| machine.is_paused) else { return };
         machine.is_paused = false;
         machine.tasks.resume();
-        let deferred = std::mem::take(&mut machine.deferred_actions);
-        self.set_state(node, NodeState::Up);
+        let deferred = std::mem::take(&mut machine.actions_awaiting_resume);
+        self.set_node_state(node, NodeState::Up);
         for action in deferred {
             action(self);
         }
-        self.network.unblocked.notify_waiters();
+        self.network.delivery_unblocked_notify.notify_waiters();
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use sojourn_node::coordinator::{Progress, Target};
+use sojourn_node::coordinator::{RequestProgress, SessionTarget};
 use sojourn_node::engine::Engine;
 use sojourn_node::membership::Membership;
 use sojourn_node::session::{Key, Partition, SecretHash};
@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::faults::POISON_ATTRIBUTE;
 use super::layout;
-use super::node::Machine;
+use super::node::SimMachine;
 use super::operations::{ClientSessions, observed_state};
 use super::world::World;
 use crate::plan::{NodeId, SessionId};
@@ -22,29 +22,29 @@ use crate::record::{LOST_RECORD_HASH, NodeSample, ObservedState, RunEvent};
 const OBSERVATION_INTERVAL_US: u64 = 500_000;
 
 /// The observer reads each session on each node once in this many observation rounds.
-const ROUNDS_PER_PROBE: u32 = 4;
+const OBSERVATION_ROUNDS_PER_PROBE: u32 = 4;
 
 /// The state of the observer, which periodically records each node's status and sessions for the invariant
 /// checks.
 #[derive(Default)]
 pub(super) struct Observer {
-    round: u32,
-    round_robin_counter: usize,
+    completed_round_count: u32,
+    request_round_robin_counter: usize,
     /// The membership that each node had when it was last observed, with its hash. This avoids hashing an
     /// unchanged membership again.
-    membership_hashes: BTreeMap<NodeId, (Arc<Membership>, u64)>,
+    membership_hash_cache: BTreeMap<NodeId, (Arc<Membership>, u64)>,
     /// The session reads that were started for the final comparison of replicas, by node and session. The
     /// value is `true` once the read has finished.
-    comparison_probes: BTreeMap<(NodeId, SessionId), bool>,
+    comparison_probe_completion: BTreeMap<(NodeId, SessionId), bool>,
 }
 
 impl Observer {
     fn cached_membership_hash(&mut self, node: NodeId, membership: &Arc<Membership>) -> u64 {
-        match self.membership_hashes.get(&node) {
+        match self.membership_hash_cache.get(&node) {
             Some((cached, hash)) if Arc::ptr_eq(cached, membership) => *hash,
             _ => {
                 let hash = hash_membership(membership);
-                self.membership_hashes.insert(node, (membership.clone(), hash));
+                self.membership_hash_cache.insert(node, (membership.clone(), hash));
                 hash
             }
         }
@@ -54,15 +54,16 @@ impl Observer {
 impl World {
     /// Records the status and some of the sessions of every running node, and schedules the next observation
     /// round.
-    pub(super) fn tick_observer(&mut self) {
-        self.schedule_after_us(OBSERVATION_INTERVAL_US, World::tick_observer);
-        self.observer.round += 1;
-        let round = self.observer.round % ROUNDS_PER_PROBE;
+    pub(super) fn run_observation_round(&mut self) {
+        self.schedule_after_us(OBSERVATION_INTERVAL_US, World::run_observation_round);
+        self.observer.completed_round_count += 1;
+        let round = self.observer.completed_round_count % OBSERVATION_ROUNDS_PER_PROBE;
         self.check_fault_effects();
         for node in self.running_node_ids() {
             self.update_readiness(node);
-            self.record_sample(node);
-            for session in (0..self.plan.shape.sessions).filter(|session| session % ROUNDS_PER_PROBE == round)
+            self.record_node_sample(node);
+            for session in (0..self.plan.shape.sessions)
+                .filter(|session| session % OBSERVATION_ROUNDS_PER_PROBE == round)
             {
                 self.probe_session(node, SessionId(session));
             }
@@ -71,97 +72,124 @@ impl World {
 
     /// Returns the next value of the counter that spreads client requests over a region's replicas.
     pub(super) fn next_round_robin_index(&mut self) -> usize {
-        self.observer.round_robin_counter += 1;
-        self.observer.round_robin_counter
+        self.observer.request_round_robin_counter += 1;
+        self.observer.request_round_robin_counter
     }
 
     /// Returns the nodes that are running and not paused.
     pub(super) fn running_node_ids(&self) -> Vec<NodeId> {
-        self.nodes.iter().filter(|machine| machine.is_up()).map(|machine| machine.id).collect()
+        self.machines
+            .iter()
+            .filter(|machine| machine.is_running_and_unpaused())
+            .map(|machine| machine.id)
+            .collect()
     }
 
-    pub(super) fn record_sample(&mut self, node: NodeId) {
-        let Some((machine, running)) = self.nodes.get(usize::from(node.0)).and_then(with_running_node) else {
+    pub(super) fn record_node_sample(&mut self, node: NodeId) {
+        let Some((machine, running)) =
+            self.machines.get(usize::from(node.0)).and_then(pair_with_running_node)
+        else {
             return;
         };
         let membership = running.context.membership();
         let engine = &running.context.engine;
         let stats = engine.stats();
-        let partitions = served_partitions(&membership, running.context.origin.replica, engine);
+        let partitions = served_partitions(&membership, running.context.write_origin.replica, engine);
         let sample = NodeSample {
-            digests: partitions.map(|partition| (partition.0, engine.digest(partition).digest)).collect(),
-            records: stats.records,
-            buffered_bytes: running.largest_peer_buffer_bytes().max(running.buffered_bytes_max),
-            deferred_bytes: stats.held_bytes,
+            digests_by_partition: partitions
+                .map(|partition| (partition.0, engine.digest(partition).digest))
+                .collect(),
+            record_count: stats.records,
+            largest_peer_buffer_bytes: running
+                .largest_peer_buffer_bytes()
+                .max(running.peak_peer_buffer_bytes),
+            deferred_write_bytes: stats.held_bytes,
             clock_offset_ms: machine.clock.offset_ms(),
-            membership: (membership.epoch, self.observer.cached_membership_hash(node, &membership)),
+            membership_epoch_and_hash: (
+                membership.epoch,
+                self.observer.cached_membership_hash(node, &membership),
+            ),
             is_rebalancing: membership.layout.next.is_some(),
             ..NodeSample::default()
         };
-        if let Some(running) = self.machine(node).and_then(|machine| machine.running.as_mut()) {
-            running.buffered_bytes_max = 0;
+        if let Some(running) = self.machine_mut(node).and_then(|machine| machine.running_process.as_mut()) {
+            running.peak_peer_buffer_bytes = 0;
         }
-        self.record(RunEvent::NodeSampled { node, sample });
+        self.record_event(RunEvent::NodeSampled { node, sample });
     }
 
     /// Returns a node and a session whose read for the final comparison of replicas has not finished, if
     /// there is one.
     pub(super) fn find_unfinished_probe(&self) -> Option<(NodeId, SessionId)> {
-        let mut compared = self.observer.comparison_probes.iter();
+        let mut compared = self.observer.comparison_probe_completion.iter();
         compared.find(|(_, has_result)| !**has_result).map(|(probe, _)| *probe)
     }
 
     /// Records the state of `session` on `node`, if the node serves the session's partition. A session that
     /// is not in memory is read from disk asynchronously.
     pub(super) fn probe_session(&mut self, node: NodeId, session: SessionId) {
-        let key = ClientSessions::key(session);
-        let Some((machine, running)) = self.nodes.get(usize::from(node.0)).and_then(with_running_node) else {
+        let key = ClientSessions::session_key(session);
+        let Some((machine, running)) =
+            self.machines.get(usize::from(node.0)).and_then(pair_with_running_node)
+        else {
             return;
         };
         let engine = &running.context.engine;
         let partition = engine.partition(&key);
-        if !layout::serves_partition(&running.context.membership(), running.context.origin.replica, partition)
-        {
+        if !layout::serves_partition(
+            &running.context.membership(),
+            running.context.write_origin.replica,
+            partition,
+        ) {
             return;
         }
-        if self.is_comparing {
-            self.observer.comparison_probes.entry((node, session)).or_default();
+        if self.is_in_comparison_phase {
+            self.observer.comparison_probe_completion.entry((node, session)).or_default();
         }
         let Some(record) = engine.try_read(key) else {
-            let is_lost = engine.list_partial_keys(partition, usize::MAX).contains(&key);
+            let is_lost = engine.list_partial_record_keys(partition, usize::MAX).contains(&key);
             return if is_lost {
-                self.record_probe(node, session, ObservedState::Partial, LOST_RECORD_HASH)
+                self.record_probe(node, session, ObservedState::IncompleteRecord, LOST_RECORD_HASH)
             } else {
-                self.probe_from_disk(node, session, key)
+                self.probe_session_from_disk(node, session, key)
             };
         };
         let now_ms = machine.clock.peek_wall_ms();
-        let (mut shown, hash) = classify_record(record.as_ref().map(|record| &record.state), now_ms);
+        let (mut observed_session, hash) =
+            observed_state_and_hash(record.as_ref().map(|record| &record.state), now_ms);
         // A record that looks live can still be invalid, for example after a global logout. The coordinator
         // decides that, and returns an error if it must load something first.
-        if let (ObservedState::Live(_), Some(record)) = (&shown, &record) {
-            match running.coordinator.try_find_denial(key, &record.state, now_ms, &Progress::default()) {
-                Ok(Some(_)) => shown = ObservedState::Revoked,
+        if let (ObservedState::Live(_), Some(record)) = (&observed_session, &record) {
+            match running.coordinator.try_find_denial_reason(
+                key,
+                &record.state,
+                now_ms,
+                &RequestProgress::default(),
+            ) {
+                Ok(Some(_)) => observed_session = ObservedState::Revoked,
                 Ok(None) => {}
-                Err(_) => return self.probe_from_disk(node, session, key),
+                Err(_) => return self.probe_session_from_disk(node, session, key),
             }
         }
-        let is_live = matches!(shown, ObservedState::Live(_));
-        self.record_probe(node, session, shown, hash);
+        let is_live = matches!(observed_session, ObservedState::Live(_));
+        self.record_probe(node, session, observed_session, hash);
         if is_live {
-            self.record_freshness(node, session);
+            self.record_claimed_freshness(node, session);
         }
     }
 
     /// Records the state of `session` on `node`, after loading the session's record, policy or principal from
     /// disk.
-    fn probe_from_disk(&mut self, node: NodeId, session: SessionId, key: Key) {
-        let Some(running) = self.machine(node).and_then(|machine| machine.running.as_ref()) else { return };
+    fn probe_session_from_disk(&mut self, node: NodeId, session: SessionId, key: Key) {
+        let Some(running) = self.machine_mut(node).and_then(|machine| machine.running_process.as_ref())
+        else {
+            return;
+        };
         let process = running.context.process_id();
         let engine = running.context.engine.clone();
         let coordinator = running.coordinator.clone();
-        let now_ms = self.machine(node).map_or(0, |machine| machine.clock.peek_wall_ms());
-        let target = Target { key, partition: engine.partition(&key), shown: SecretHash::FIRST };
+        let now_ms = self.machine_mut(node).map_or(0, |machine| machine.clock.peek_wall_ms());
+        let target = SessionTarget { key, partition: engine.partition(&key), shown: SecretHash::ORIGINAL_ID };
         let read = async move {
             let state = engine.read(key).await.ok()?.map(|record| record.state);
             let is_ended = match &state {
@@ -177,19 +205,22 @@ impl World {
                 return;
             }
             // Read the clock again, because the session may have expired during a slow disk read.
-            let now_ms = world.machine(node).map_or(0, |machine| machine.clock.peek_wall_ms());
-            let (mut shown, hash) = classify_record(state.as_ref(), now_ms);
-            if is_ended && matches!(shown, ObservedState::Live(_)) {
-                shown = ObservedState::Revoked;
+            let now_ms = world.machine_mut(node).map_or(0, |machine| machine.clock.peek_wall_ms());
+            let (mut observed_session, hash) = observed_state_and_hash(state.as_ref(), now_ms);
+            if is_ended && matches!(observed_session, ObservedState::Live(_)) {
+                observed_session = ObservedState::Revoked;
             }
-            world.record_probe(node, session, shown, hash);
+            world.record_probe(node, session, observed_session, hash);
         });
     }
 
     /// Returns whether the record in `node`'s memory now differs from `probed_state`.
     fn has_record_changed(&self, node: NodeId, key: Key, probed_state: Option<&bytes::Bytes>) -> bool {
-        let running =
-            self.nodes.get(usize::from(node.0)).and_then(with_running_node).map(|(_, running)| running);
+        let running = self
+            .machines
+            .get(usize::from(node.0))
+            .and_then(pair_with_running_node)
+            .map(|(_, running)| running);
         let current = running.and_then(|running| running.context.engine.try_read(key));
         current.is_some_and(|record| record.map(|record| record.state).as_ref() != probed_state)
     }
@@ -198,22 +229,22 @@ impl World {
         if let ObservedState::Live(content) = &observed
             && content.attributes.contains_key(POISON_ATTRIBUTE)
         {
-            self.record(RunEvent::PoisonSpread { node });
+            self.record_event(RunEvent::PoisonSpread { node });
         }
-        if self.is_comparing {
-            self.observer.comparison_probes.insert((node, session), true);
+        if self.is_in_comparison_phase {
+            self.observer.comparison_probe_completion.insert((node, session), true);
         }
-        self.record(RunEvent::SessionProbed { node, session, observed, state_hash });
+        self.record_event(RunEvent::SessionProbed { node, session, observed, state_hash });
     }
 }
 
-fn with_running_node(machine: &Machine) -> Option<(&Machine, &super::node::RunningNode)> {
-    Some((machine, machine.running.as_ref()?))
+fn pair_with_running_node(machine: &SimMachine) -> Option<(&SimMachine, &super::node::RunningNode)> {
+    Some((machine, machine.running_process.as_ref()?))
 }
 
 /// Returns the session state that a reader would see in an encoded record, and the record's hash. The hash is
 /// 0 only if the record is missing.
-fn classify_record(state: Option<&bytes::Bytes>, now_ms: u64) -> (ObservedState, u128) {
+fn observed_state_and_hash(state: Option<&bytes::Bytes>, now_ms: u64) -> (ObservedState, u128) {
     match state {
         None => (ObservedState::Absent, 0),
         Some(state) => (observed_state(state, now_ms), xxh3_128(state).max(1)),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sojourn_node::coordinator::{Operation, ReadOptions, Target, WriteOptions};
+use sojourn_node::coordinator::{ReadOptions, SessionOperation, SessionTarget, WriteOptions};
 use sojourn_node::directory::Policy;
 use sojourn_node::engine::{Changes, Durability};
 use sojourn_node::membership::ClusterState;
@@ -14,8 +14,8 @@ use super::layout;
 use super::node::RunningNode;
 use super::observe::served_partitions;
 use super::operations::{
-    ClientRequest, ClientSessions, NAMESPACE, RequestKind, create_request, encode_token, send_request,
-    spawn_clients,
+    ClientRequest, ClientSessions, NAMESPACE, RequestKind, build_create_request, encode_causal_token,
+    send_request, spawn_clients,
 };
 use super::world::{SharedWorld, World};
 use crate::plan::{NodeId, SessionId};
@@ -26,7 +26,7 @@ use crate::run::RunError;
 const STARTUP_TIMEOUT_MS: u64 = 20_000;
 
 /// How long to wait for in-flight requests before all faults are ended, in milliseconds.
-const REQUEST_DRAIN_MS: u64 = 4_500;
+const REQUEST_DRAIN_TIMEOUT_MS: u64 = 4_500;
 
 /// How long clients may take to finish their queued requests after all faults have ended, in milliseconds.
 const CLIENT_FINISH_TIMEOUT_MS: u64 = 90_000;
@@ -38,7 +38,7 @@ const LIVENESS_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const LIVENESS_SESSION_TTL_MS: u64 = 3_600_000;
 
 /// Runs the chaos, heal, liveness and comparison phases in order, and then ends the simulation.
-pub(super) async fn run(sim: &SharedWorld) -> Result<(), RunError> {
+pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), RunError> {
     let (chaos_ms, converge_ms_max) = {
         let world = sim.lock();
         (world.plan.chaos_ms, world.plan.converge_ms_max)
@@ -47,39 +47,42 @@ pub(super) async fn run(sim: &SharedWorld) -> Result<(), RunError> {
     if !sim.lock().is_fully_connected() {
         return Err(RunError("the cluster did not start".into()));
     }
-    set_policy(sim).await?;
+    set_session_limit_policy(sim).await?;
     {
         let mut world = sim.lock();
-        world.record(RunEvent::PhaseStarted(Phase::Chaos));
-        world.tick_observer();
+        world.record_event(RunEvent::PhaseStarted(Phase::Chaos));
+        world.run_observation_round();
         world.schedule_faults();
         spawn_clients(&mut world);
     }
     sleep_ms(chaos_ms).await;
-    wait_until(sim, REQUEST_DRAIN_MS, |world| world.sessions.busy_clients == 0).await;
-    sim.lock().heal();
+    wait_until(sim, REQUEST_DRAIN_TIMEOUT_MS, |world| world.client_sessions.busy_client_count == 0).await;
+    sim.lock().heal_cluster();
     // A client sends its requests sequentially, so some may still be queued.
-    wait_until(sim, CLIENT_FINISH_TIMEOUT_MS, |world| world.sessions.busy_clients == 0).await;
+    wait_until(sim, CLIENT_FINISH_TIMEOUT_MS, |world| world.client_sessions.busy_client_count == 0).await;
     let is_healed = |world: &mut World| {
-        world.is_converged() && world.unfenced_nodes().is_empty() && world.are_links_alive()
+        world.is_converged() && world.nodes_that_escaped_fencing().is_empty() && world.are_links_alive()
     };
     wait_until(sim, converge_ms_max, is_healed).await;
     {
         let mut world = sim.lock();
         world.check_convergence("after the heal");
         // Every removed or fenced node must have stopped serving by now.
-        for node in world.unfenced_nodes() {
-            world.record(RunEvent::FencingFailed { node });
+        for node in world.nodes_that_escaped_fencing() {
+            world.record_event(RunEvent::FencingFailed { node });
         }
-        world.record(RunEvent::PhaseStarted(Phase::Liveness));
+        world.record_event(RunEvent::PhaseStarted(Phase::Liveness));
     }
     send_liveness_requests(sim).await;
-    wait_until(sim, converge_ms_max, |world| world.is_converged() && !world.is_any_node_lapsing()).await;
+    wait_until(sim, converge_ms_max, |world| {
+        world.is_converged() && !world.is_any_node_expiring_idle_sessions()
+    })
+    .await;
     {
         let mut world = sim.lock();
         world.check_convergence("after new requests");
-        world.is_comparing = true;
-        world.record(RunEvent::PhaseStarted(Phase::Comparison));
+        world.is_in_comparison_phase = true;
+        world.record_event(RunEvent::PhaseStarted(Phase::Comparison));
     }
     // The first pass finds corrupt records on disk, which are repaired before the second pass.
     for _ in 0..2 {
@@ -92,24 +95,27 @@ pub(super) async fn run(sim: &SharedWorld) -> Result<(), RunError> {
     world.check_convergence("after every session was read");
     if let Some((node, session)) = world.find_unfinished_probe() {
         let detail = format!("{node} stores {session} but did not report it in the final comparison");
-        world.record(RunEvent::ViolationDetected { invariant: "I17", detail });
+        world.record_event(RunEvent::ViolationDetected { invariant: "I17", detail });
     }
     for node in world.running_node_ids() {
-        world.record_sample(node);
+        world.record_node_sample(node);
     }
     world.end_run();
     Ok(())
 }
 
 /// Sets the plan's limit on sessions per principal, if it has one, and waits until every node has the limit.
-async fn set_policy(sim: &SharedWorld) -> Result<(), RunError> {
+async fn set_session_limit_policy(sim: &SharedWorld) -> Result<(), RunError> {
     let Some(sessions_max) = sim.lock().plan.shape.sessions_max else { return Ok(()) };
-    let coordinator =
-        sim.lock().nodes.first().and_then(|machine| Some(machine.running.as_ref()?.coordinator.clone()));
+    let coordinator = sim
+        .lock()
+        .machines
+        .first()
+        .and_then(|machine| Some(machine.running_process.as_ref()?.coordinator.clone()));
     let coordinator = coordinator.ok_or_else(|| RunError("the first node is not running".into()))?;
     let policy = Policy { sessions_max: Some(sessions_max), ..Policy::default() };
     let timeout = Some(Duration::from_millis(STARTUP_TIMEOUT_MS));
-    let set = coordinator.run_admitted(timeout, |deadline| {
+    let set = coordinator.run_with_in_flight_slot(timeout, |deadline| {
         let consistency = Some(Consistency::All);
         let options =
             WriteOptions { consistency, durability: Some(Durability::Synced), ..WriteOptions::default() };
@@ -143,29 +149,34 @@ async fn send_liveness_requests(sim: &SharedWorld) {
     let mut operation = first;
     for region in 0..regions {
         let session = SessionId(1_000_000 + u32::try_from(region).unwrap_or_default());
-        let target = {
-            let partition = sim.lock().sessions.partition(session);
-            Target { key: ClientSessions::key(session), partition, shown: SecretHash::FIRST }
+        let target_session = {
+            let partition = sim.lock().client_sessions.partition_of_session(session);
+            SessionTarget {
+                key: ClientSessions::session_key(session),
+                partition,
+                shown: SecretHash::ORIGINAL_ID,
+            }
         };
-        let build_request = |kind| ClientRequest { target, kind, revoked_session: None };
+        let build_request = |kind| ClientRequest { target_session, kind, revoked_session: None };
         let level = if region == 0 { Consistency::All } else { Consistency::LocalQuorum };
         let options = WriteOptions {
             consistency: Some(level),
             durability: Some(Durability::Synced),
             ..WriteOptions::default()
         };
-        let create = build_request(create_request(Changes::default(), LIVENESS_SESSION_TTL_MS, options));
-        let token = send_and_record(sim, operation, region, create).await.unwrap_or_default();
+        let create =
+            build_request(build_create_request(Changes::default(), LIVENESS_SESSION_TTL_MS, options));
+        let token = send_and_record_request(sim, operation, region, create).await.unwrap_or_default();
         operation += 1;
         for reader in 0..regions {
             let level = if reader == region { Consistency::LocalQuorum } else { Consistency::LocalOne };
-            let causal_token = encode_token(target.partition, &token);
+            let causal_token = encode_causal_token(target_session.partition, &token);
             let options = ReadOptions { consistency: Some(level), causal_token, ..ReadOptions::default() };
-            send_and_record(
+            send_and_record_request(
                 sim,
                 operation,
                 reader,
-                build_request(RequestKind::Session(Operation::Read(options))),
+                build_request(RequestKind::SessionOperation(SessionOperation::Read(options))),
             )
             .await;
             operation += 1;
@@ -174,7 +185,7 @@ async fn send_liveness_requests(sim: &SharedWorld) {
     drop(weak_world);
 }
 
-async fn send_and_record(
+async fn send_and_record_request(
     sim: &SharedWorld,
     operation: usize,
     region: usize,
@@ -182,43 +193,48 @@ async fn send_and_record(
 ) -> Option<VersionVector> {
     let weak_world = {
         let mut world = sim.lock();
-        world.record(RunEvent::RequestSent { operation, is_retry: false, presented_id: IdVersion::Original });
+        world.record_event(RunEvent::RequestSent {
+            operation,
+            is_retry: false,
+            presented_id: IdVersion::Original,
+        });
         world.weak_handle()
     };
     let (_, result, token) = send_request(&weak_world, region, None, request, LIVENESS_REQUEST_TIMEOUT).await;
-    sim.lock().record(RunEvent::RequestCompleted { operation, is_retry: false, result });
+    sim.lock().record_event(RunEvent::RequestCompleted { operation, is_retry: false, result });
     token
 }
 
 impl World {
     /// Returns whether every node is running, has caught up, and has a link to every other node.
     fn is_fully_connected(&mut self) -> bool {
-        let others = self.nodes.len().saturating_sub(1);
-        self.nodes.iter().all(|machine| {
-            machine
-                .running
-                .as_ref()
-                .is_some_and(|running| running.links.len() == others && running.context.engine.is_current())
+        let others = self.machines.len().saturating_sub(1);
+        self.machines.iter().all(|machine| {
+            machine.running_process.as_ref().is_some_and(|running| {
+                running.links_by_peer.len() == others && running.context.engine.is_caught_up()
+            })
         })
     }
 
     /// Ends all faults, resets the clocks, and starts every node that is allowed to run.
-    fn heal(&mut self) {
-        self.record(RunEvent::PhaseStarted(Phase::Heal));
+    fn heal_cluster(&mut self) {
+        self.record_event(RunEvent::PhaseStarted(Phase::Heal));
         self.end_all_faults();
-        let nodes: Vec<NodeId> = self.nodes.iter().map(|machine| machine.id).collect();
+        let nodes: Vec<NodeId> = self.machines.iter().map(|machine| machine.id).collect();
         for node in nodes {
             let offset_ms = self.plan.shape.clock_offsets_ms.get(usize::from(node.0)).copied();
-            let Some(machine) = self.machine(node) else { continue };
+            let Some(machine) = self.machine_mut(node) else { continue };
             machine.clock.set_offset_ms(offset_ms.unwrap_or_default());
-            machine.clock.set_faulted(false);
-            let is_unhealthy =
-                machine.running.as_ref().is_some_and(|running| running.context.engine.health().is_err());
+            machine.clock.set_fault_active(false);
+            let is_unhealthy = machine
+                .running_process
+                .as_ref()
+                .is_some_and(|running| running.context.engine.check_writable().is_err());
             if is_unhealthy {
                 self.kill_process(node);
             }
-            self.resume(node);
-            let may_start = self.machine(node).is_some_and(|machine| {
+            self.resume_node(node);
+            let may_start = self.machine_mut(node).is_some_and(|machine| {
                 use crate::record::NodeState::{Down, Exited};
                 matches!(machine.state, Down | Exited) && !machine.must_be_rejected
             });
@@ -231,7 +247,7 @@ impl World {
     /// Records the status of every running node, and that node's state of every session in the plan.
     fn probe_all_sessions(&mut self) {
         for node in self.running_node_ids() {
-            self.record_sample(node);
+            self.record_node_sample(node);
             for session in 0..self.plan.shape.sessions {
                 self.probe_session(node, SessionId(session));
             }
@@ -239,7 +255,7 @@ impl World {
     }
 
     fn is_converged(&mut self) -> bool {
-        self.find_divergence().is_none()
+        self.describe_divergence().is_none()
     }
 
     /// Returns whether every replication link has received a message within the last two heartbeat intervals.
@@ -247,8 +263,8 @@ impl World {
     /// A broken link looks open until its heartbeat timeout. A write with consistency `ALL` would fail during
     /// that time, because it would get too few confirmations.
     fn are_links_alive(&self) -> bool {
-        self.nodes.iter().filter_map(|machine| machine.running.as_ref()).all(|running| {
-            let silence_max = 2 * Duration::from_millis(running.context.config.heartbeat_ms);
+        self.machines.iter().filter_map(|machine| machine.running_process.as_ref()).all(|running| {
+            let silence_max = 2 * Duration::from_millis(running.context.replication_config.heartbeat_ms);
             running.replication_core.longest_link_silence(running.context.env.clock.monotonic())
                 <= silence_max
         })
@@ -257,28 +273,31 @@ impl World {
     /// Records a violation of the liveness invariant (I17) if the replicas have not converged. `when` names
     /// the point in the run, for the violation's message.
     fn check_convergence(&mut self, when: &str) {
-        if let Some(difference) = self.find_divergence() {
+        if let Some(difference) = self.describe_divergence() {
             let detail = format!("replicas did not converge in time {when}: {difference}");
-            self.record(RunEvent::ViolationDetected { invariant: "I17", detail });
+            self.record_event(RunEvent::ViolationDetected { invariant: "I17", detail });
         }
     }
 
-    fn is_any_node_lapsing(&self) -> bool {
-        self.nodes.iter().filter_map(|machine| machine.running.as_ref()).any(|running| running.is_lapsing)
+    fn is_any_node_expiring_idle_sessions(&self) -> bool {
+        self.machines
+            .iter()
+            .filter_map(|machine| machine.running_process.as_ref())
+            .any(|running| running.is_expiring_idle_sessions)
     }
 
     /// Returns a cluster member to which the node `running` has no replication link, if there is one.
     fn find_unlinked_peer(&self, state: &ClusterState, running: &RunningNode) -> Option<NodeId> {
-        let members = state.nodes.values().filter(|member| member.state != layout::REMOVED);
+        let members = state.nodes.values().filter(|member| member.state != layout::MEMBER_STATE_REMOVED);
         let others =
-            members.map(|member| member.replica).filter(|peer| *peer != running.context.origin.replica);
+            members.map(|member| member.replica).filter(|peer| *peer != running.context.write_origin.replica);
         others
-            .filter(|peer| !running.links.contains_key(peer))
+            .filter(|peer| !running.links_by_peer.contains_key(peer))
             .find_map(|peer| self.raft.node_of_replica(peer))
     }
 
     /// Describes the first reason why the cluster has not converged. Returns `None` if it has converged.
-    fn find_divergence(&mut self) -> Option<String> {
+    fn describe_divergence(&mut self) -> Option<String> {
         let state = self.raft.committed_state();
         let membership = self.raft.committed_membership();
         if layout::is_rebalancing(&membership) {
@@ -286,11 +305,13 @@ impl World {
         }
         // For each partition, the first replica visited is the reference for all others.
         let mut references: BTreeMap<Partition, (NodeId, u128, VersionVector)> = BTreeMap::new();
-        for member in state.nodes.values().filter(|member| member.state != layout::REMOVED) {
+        for member in state.nodes.values().filter(|member| member.state != layout::MEMBER_STATE_REMOVED) {
             let Some(node) = self.raft.node_of_replica(member.replica) else { continue };
-            let Some(machine) = self.nodes.get(usize::from(node.0)) else { continue };
-            let Some(running) =
-                machine.running.as_ref().filter(|running| running.context.origin.replica == member.replica)
+            let Some(machine) = self.machines.get(usize::from(node.0)) else { continue };
+            let Some(running) = machine
+                .running_process
+                .as_ref()
+                .filter(|running| running.context.write_origin.replica == member.replica)
             else {
                 return Some(format!("{node} does not run ({:?})", machine.state));
             };
@@ -303,7 +324,7 @@ impl World {
             if running.context.engine.trusted_wall_ms().is_err() {
                 return Some(format!("{node} does not trust its clock yet"));
             }
-            if !running.context.engine.is_current() {
+            if !running.context.engine.is_caught_up() {
                 return Some(format!("{node} is still catching up"));
             }
             if !membership.serves_traffic(member.replica) {
@@ -312,8 +333,8 @@ impl World {
             let engine = &running.context.engine;
             for partition in served_partitions(&membership, member.replica, engine) {
                 let digest = engine.digest(partition).digest;
-                let vector = engine.vector(partition);
-                if engine.highest_received(partition) != vector {
+                let vector = engine.advertised_vector(partition);
+                if engine.highest_received_seqs(partition) != vector {
                     return Some(format!("{node} lacks entries below others in partition {}", partition.0));
                 }
                 let this_replica = || (node, digest, vector.clone());

@@ -19,34 +19,40 @@ const RECEIPT_POLL_INTERVAL_US: u64 = 50_000;
 struct PendingReceipt {
     session: SessionId,
     partition: Partition,
-    vector: VersionVector,
-    reported_regions: BTreeSet<String>,
+    revocation_vector: VersionVector,
+    regions_reported_as_applied: BTreeSet<String>,
 }
 
 impl World {
     /// Starts polling the node that accepted a revocation, to learn which regions have applied it. Polling
     /// continues until all regions have.
-    pub(super) fn track_receipt(
+    pub(super) fn start_polling_receipt(
         &mut self,
         process: (NodeId, u64),
         session: SessionId,
-        vector: VersionVector,
+        revocation_vector: VersionVector,
     ) {
-        let partition = self.sessions.partition(session);
-        let reported_regions = BTreeSet::new();
-        self.poll_receipt(process, PendingReceipt { session, partition, vector, reported_regions });
+        let partition = self.client_sessions.partition_of_session(session);
+        let regions_reported_as_applied = BTreeSet::new();
+        self.poll_receipt(
+            process,
+            PendingReceipt { session, partition, revocation_vector, regions_reported_as_applied },
+        );
     }
 
     fn poll_receipt(&mut self, process: (NodeId, u64), mut receipt: PendingReceipt) {
         let Some(running) = self.running_node(process) else { return };
-        let wanted = running.context.engine.receipt_vector(receipt.partition, receipt.vector.clone());
-        let regions = running.coverage(receipt.partition, &wanted);
+        let wanted = running
+            .context
+            .engine
+            .normalize_receipt_vector(receipt.partition, receipt.revocation_vector.clone());
+        let regions = running.replication_coverage(receipt.partition, &wanted);
         let is_lost = receipt.is_revocation_lost(running);
         let is_complete = regions.values().all(|region| region.complete);
         let applied = regions.into_iter().filter(|(_, region)| region.complete && !is_lost);
         for (region, _) in applied.collect::<Vec<_>>() {
-            if receipt.reported_regions.insert(region.clone()) {
-                self.record_region_applied(process, &receipt, &region);
+            if receipt.regions_reported_as_applied.insert(region.clone()) {
+                self.record_revocation_applied_in_region(process, &receipt, &region);
             }
         }
         if !is_complete {
@@ -58,11 +64,16 @@ impl World {
 
     /// Records a node's claim that `region` has applied a revocation. Also reads the session on that region's
     /// replicas at the same instant, so that the claim can be verified.
-    fn record_region_applied(&mut self, process: (NodeId, u64), receipt: &PendingReceipt, region: &str) {
+    fn record_revocation_applied_in_region(
+        &mut self,
+        process: (NodeId, u64),
+        receipt: &PendingReceipt,
+        region: &str,
+    ) {
         let session = receipt.session;
         let nodes = self.replicas_in_region(process.0, receipt.partition, region);
         let reporter = process.0;
-        self.record(RunEvent::ReceiptIssued {
+        self.record_event(RunEvent::RevocationReceiptIssued {
             node: reporter,
             session,
             region: region.to_owned(),
@@ -79,9 +90,11 @@ impl PendingReceipt {
     /// node no longer waits for the revocation. A node stops waiting for a write that no replica has.
     fn is_revocation_lost(&self, running: &RunningNode) -> bool {
         let engine = &running.context.engine;
-        let Some(Some(record)) = engine.try_read(ClientSessions::key(self.session)) else { return false };
+        let Some(Some(record)) = engine.try_read(ClientSessions::session_key(self.session)) else {
+            return false;
+        };
         let now_ms = running.context.env.clock.wall_ms();
-        engine.count_missing(self.partition, &self.vector) == 0
+        engine.count_missing_entries(self.partition, &self.revocation_vector) == 0
             && matches!(observed_state(&record.state, now_ms), ObservedState::Live(_))
     }
 }

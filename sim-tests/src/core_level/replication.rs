@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_node::engine::LogEntry;
-use sojourn_node::replication::NewEntries;
+use sojourn_node::replication::CommittedEntries;
 use sojourn_node::replication::core::{Effect, Event};
 use sojourn_node::session::{DecodeLimits, ReplicaId, Session, SessionState};
 
@@ -20,36 +20,41 @@ impl World {
     pub(super) fn handle_replication_event(&mut self, process: (NodeId, u64), event: Event) {
         let Some(running) = self.running_node(process) else { return };
         let now = running.context.env.clock.now();
-        let effects = running.replication_core.handle(event, now, &*running.context.engine, &mut running.rng);
+        let effects =
+            running.replication_core.handle_event(event, now, &*running.context.engine, &mut running.rng);
         for effect in effects {
-            self.execute_effect(process, effect);
+            self.execute_replication_effect(process, effect);
         }
     }
 
-    fn execute_effect(&mut self, process: (NodeId, u64), effect: Effect) {
+    fn execute_replication_effect(&mut self, process: (NodeId, u64), effect: Effect) {
         match effect {
             Effect::SendEntries { to, entries, relay } => {
-                if let Some(link) = self.link_to(process, to) {
-                    self.send_entries(link.connection_id, link.side, &entries, relay);
+                if let Some(link) = self.link_to_peer(process, to) {
+                    self.send_entries(link.connection_id, link.connection_side, &entries, relay);
                 }
             }
             Effect::Send { to, message } => {
-                if let Some(link) = self.link_to(process, to) {
-                    self.send_frame(link.connection_id, link.side, Frame::Message(message));
+                if let Some(link) = self.link_to_peer(process, to) {
+                    self.send_frame(
+                        link.connection_id,
+                        link.connection_side,
+                        Frame::ReplicationMessage(message),
+                    );
                 }
             }
             Effect::Close { peer, .. } => {
-                if let Some(link) = self.link_to(process, peer) {
+                if let Some(link) = self.link_to_peer(process, peer) {
                     // Close the link only after the core has finished this event, as the driver's task does.
                     self.schedule_on_node(process, 0, move |world| {
-                        world.close_connection(link.connection_id, link.side)
+                        world.close_connection(link.connection_id, link.connection_side)
                     });
                 }
             }
-            Effect::ReadLog { peer, link, ranges, bytes_max } => {
+            Effect::ReadLog { peer, link, missing_ranges, bytes_max } => {
                 let Some(running) = self.running_node(process) else { return };
                 let engine = running.context.engine.clone();
-                let read = async move { engine.read_log(&ranges, bytes_max).await };
+                let read = async move { engine.read_log(&missing_ranges, bytes_max).await };
                 self.run_on_node(process, read, move |world, page| {
                     world.schedule_on_node(process, 0, move |world| {
                         world.handle_replication_event(process, Event::LogRead { peer, link, page })
@@ -58,11 +63,11 @@ impl World {
             }
             Effect::SetServingDeadline { until } => {
                 if let Some(running) = self.running_node(process) {
-                    running.context.engine.set_current_until(until);
+                    running.context.engine.set_caught_up_until(until);
                 }
             }
             Effect::RetireOrigins(floors) => {
-                self.trace(&("retire", process, floors.len()));
+                self.add_to_trace_hash(&("retire", process, floors.len()));
                 if let Some(running) = self.running_node(process) {
                     floors
                         .into_iter()
@@ -71,21 +76,23 @@ impl World {
             }
             // Only the full level starts nodes from old snapshots.
             Effect::CheckDiskRollback(_) => {}
-            Effect::Throttle { until } => {
+            Effect::ThrottleWrites { until } => {
                 if let Some(running) = self.running_node(process) {
-                    running.context.engine.throttle(until);
+                    running.context.engine.throttle_writes_until(until);
                 }
             }
             Effect::CompareRecords(partitions) => self.start_record_comparison(process, partitions),
             Effect::Release(partitions) => {
-                self.trace(&("release", process, &partitions));
+                self.add_to_trace_hash(&("release", process, &partitions));
                 if let Some(running) = self.running_node(process) {
-                    running.context.engine.release(partitions);
+                    running.context.engine.release_partitions(partitions);
                 }
             }
-            Effect::StartTransfer { from, partition } => self.start_transfer(process, from, partition),
+            Effect::StartTransfer { from, partition } => {
+                self.start_partition_transfer(process, from, partition)
+            }
             Effect::Synced { layout_version, partitions } => {
-                self.report_synced(process, layout_version, partitions);
+                self.report_layout_synced(process, layout_version, partitions);
             }
             Effect::PassOver(gap) => {
                 if let Some(running) = self.running_node(process) {
@@ -94,32 +101,32 @@ impl World {
             }
             Effect::Clock(verdict) => {
                 if let Some(running) = self.running_node(process) {
-                    running.context.engine.set_clock(verdict);
+                    running.context.engine.set_clock_verdict(verdict);
                     self.update_readiness(process.0);
                 }
             }
         }
     }
 
-    fn link_to(&mut self, process: (NodeId, u64), peer: ReplicaId) -> Option<OpenLink> {
-        self.running_node(process)?.links.get(&peer).copied()
+    fn link_to_peer(&mut self, process: (NodeId, u64), peer: ReplicaId) -> Option<OpenLink> {
+        self.running_node(process)?.links_by_peer.get(&peer).copied()
     }
 
     /// Records the timestamps of a node's newly committed writes, and passes the writes to the node's
     /// replication state machine.
-    pub(super) fn handle_local_commits(&mut self, process: (NodeId, u64), new: NewEntries) {
+    pub(super) fn handle_local_commits(&mut self, process: (NodeId, u64), new: CommittedEntries) {
         let Some(running) = self.running_node(process) else { return };
-        let origin = running.context.origin;
+        let origin = running.context.write_origin;
         let count = running.context.engine.config().partition_count;
-        let last = running.context.engine.last_stamp();
-        for (entry, hlc) in new.entries.iter().zip(infer_timestamps(&new.entries, last)) {
-            self.record(RunEvent::WriteStamped {
+        let last = running.context.engine.highest_timestamp();
+        for (entry, hlc_timestamp) in new.entries.iter().zip(infer_timestamps(&new.entries, last)) {
+            self.record_event(RunEvent::WriteTimestamped {
                 node: process.0,
-                replica: origin.replica.0,
+                replica_id: origin.replica.0,
                 incarnation: origin.incarnation,
                 partition: entry.key.partition(count).0,
-                seq: entry.seq,
-                hlc,
+                sequence_number: entry.seq,
+                hlc_timestamp,
             });
         }
         if new.skipped {
@@ -127,20 +134,21 @@ impl World {
         }
         self.handle_replication_event(process, Event::Committed(new.entries));
         if let Some(running) = self.running_node(process) {
-            running.buffered_bytes_max = running.buffered_bytes_max.max(running.largest_peer_buffer_bytes());
+            running.peak_peer_buffer_bytes =
+                running.peak_peer_buffer_bytes.max(running.largest_peer_buffer_bytes());
         }
     }
 
     /// Schedules the next timer event (`Event::Tick`) for a node's replication state machine, at the time
     /// that the state machine requests. Handling that event schedules the next one.
-    pub(super) fn schedule_core_tick(&mut self, process: (NodeId, u64)) {
-        let now = self.time.elapsed();
+    pub(super) fn schedule_replication_timer(&mut self, process: (NodeId, u64)) {
+        let now = self.true_time.elapsed();
         let Some(running) = self.running_node(process) else { return };
-        let wait = running.replication_core.wake_at().saturating_sub(now).max(Duration::from_millis(1));
+        let wait = running.replication_core.next_tick_at().saturating_sub(now).max(Duration::from_millis(1));
         let wait_us = u64::try_from(wait.as_micros()).unwrap_or(u64::MAX);
         self.schedule_on_node(process, wait_us, move |world| {
             world.handle_replication_event(process, Event::Tick);
-            world.schedule_core_tick(process);
+            world.schedule_replication_timer(process);
         });
     }
 }

@@ -9,21 +9,22 @@ use sojourn_node::env::Rng;
 use sojourn_node::membership::Change;
 use sojourn_node::replication::core::Event;
 use sojourn_node::replication::{
-    FetchScope, PARTIAL_RECORDS_PER_FETCH_MAX, PeerRecord, Replica, TransferIn, TransferOut, by_partition,
-    caller, check_caller, compare_records, complete_partial_records, complete_partition_records,
-    decode_fetch_response, lapse_idle, nearest_first, serve_fetch_request,
+    FetchScope, IncomingTransfer, OutgoingTransfer, PARTIAL_RECORDS_PER_FETCH_MAX, PeerRecord, Replica,
+    build_caller_identity, check_caller, compare_records_with_nearest_replica, decode_fetch_response,
+    expire_idle_sessions, group_keys_by_partition, repair_partial_records,
+    repair_partial_records_in_partition, replicas_nearest_first, serve_fetch_request,
 };
 use sojourn_node::session::{Dot, Key, Partition, ReplicaId};
 use tokio::sync::oneshot;
 
-use super::network::PathState;
+use super::network::Reachability;
 use super::node::{NodeContext, parse_node_address};
 use super::world::World;
 use crate::plan::NodeId;
 
 /// The delay before a node tries again to fetch its partial records, of which it has only some writes. The
 /// delay restarts whenever a new partial record appears.
-const PARTIAL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const PARTIAL_RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 type WeakWorld = Weak<Mutex<World>>;
 
@@ -34,14 +35,18 @@ async fn wait_for_delivery(weak_world: &WeakWorld, from: NodeId, to: NodeId) -> 
         let (is_deliverable, latency_us, unblocked) = {
             let sim = weak_world.upgrade()?;
             let mut world = sim.lock();
-            let is_deliverable = match world.network.path_state(from, to) {
-                PathState::Open => !world.machine(to)?.is_paused,
-                PathState::Blocked { fault, .. } => {
-                    world.mark_fault_observed(fault);
+            let is_deliverable = match world.network.reachability(from, to) {
+                Reachability::Reachable => !world.machine_mut(to)?.is_paused,
+                Reachability::Blocked { fault, .. } => {
+                    world.record_fault_had_effect(fault);
                     false
                 }
             };
-            (is_deliverable, world.sample_latency_us(from, to), world.network.unblocked.clone())
+            (
+                is_deliverable,
+                world.sample_latency_us(from, to),
+                world.network.delivery_unblocked_notify.clone(),
+            )
         };
         if is_deliverable {
             tokio::time::sleep(Duration::from_micros(latency_us)).await;
@@ -62,34 +67,43 @@ async fn call_peer<T: Send + 'static, Serve: Future<Output = Option<T>> + Send +
     let membership = context.membership();
     let node = membership.nodes.get(&replica)?;
     let to = parse_node_address(&node.address)?;
-    let request = caller(&membership, context.origin);
-    wait_for_delivery(weak_world, context.node, to).await?;
+    let request = build_caller_identity(&membership, context.write_origin);
+    wait_for_delivery(weak_world, context.node_id, to).await?;
     let (send, receive) = oneshot::channel();
     {
         let sim = weak_world.upgrade()?;
         let mut world = sim.lock();
-        let callee = world.machine(to)?.running.as_ref()?.context.clone();
-        check_caller(&callee.membership(), callee.origin.replica, Some(&request), &context.identity).ok()?;
+        let callee = world.machine_mut(to)?.running_process.as_ref()?.context.clone();
+        check_caller(
+            &callee.membership(),
+            callee.write_origin.replica,
+            Some(&request),
+            &context.tls_identity,
+        )
+        .ok()?;
         let response_future = serve(callee.clone());
         // Run the handler as a task of the callee, so that it pauses and dies with that node.
         callee.env.spawn.spawn("call", Box::pin(async move { drop(send.send(response_future.await)) }));
     }
     let response = receive.await.ok()??;
-    wait_for_delivery(weak_world, to, context.node).await?;
+    wait_for_delivery(weak_world, to, context.node_id).await?;
     Some(response)
 }
 
 /// Fetches the records of `keys` from `replica` with a simulated RPC. Returns `None` if the RPC fails or
 /// times out.
-pub(super) async fn fetch_from(
+pub(super) async fn fetch_records_from_replica(
     weak_world: &WeakWorld,
     context: &NodeContext,
     replica: ReplicaId,
     keys: Vec<Key>,
     wanted: FetchScope,
 ) -> Option<(u64, Vec<PeerRecord>)> {
-    let bytes_max = 2 * context.config.batch_bytes_max.max(context.config.transfer_chunk_bytes_max);
-    let timeout = Duration::from_millis(context.config.fetch_timeout_ms);
+    let bytes_max = 2 * context
+        .replication_config
+        .batch_bytes_max
+        .max(context.replication_config.transfer_chunk_bytes_max);
+    let timeout = Duration::from_millis(context.replication_config.fetch_timeout_ms);
     let requested_keys = keys.clone();
     let serve = move |callee: Arc<NodeContext>| async move {
         let engine = &callee.engine;
@@ -108,35 +122,37 @@ async fn transfer_partition(
     from: ReplicaId,
     partition: Partition,
 ) -> Option<Vec<(Partition, Dot)>> {
-    let mut incoming = TransferIn::new(&*context.engine, partition);
+    let mut incoming = IncomingTransfer::new(&*context.engine, partition);
     let mut request = incoming.build_sketch(context.env.rng.with(|rng| rng.random())).await.ok()?;
-    let stall = Duration::from_millis(context.config.transfer_stall_ms);
+    let stall = Duration::from_millis(context.replication_config.transfer_stall_ms);
     // Each chunk is a separate RPC, so the sender's stream state is passed back and forth with the chunks.
     let mut outgoing = None;
     loop {
-        let chunk_bytes_max = context.config.transfer_chunk_bytes_max;
+        let chunk_bytes_max = context.replication_config.transfer_chunk_bytes_max;
         let sender_state = outgoing.take();
         let symbols = request.take();
         let serve = move |callee: Arc<NodeContext>| async move {
             let replica: Arc<dyn Replica> = callee.engine.clone();
             let (generation, mut transfer) = match sender_state {
                 Some((generation, transfer)) => (generation, transfer),
-                None => (callee.generation, TransferOut::new(replica, partition, chunk_bytes_max)),
+                None => {
+                    (callee.process_generation, OutgoingTransfer::new(replica, partition, chunk_bytes_max))
+                }
             };
             // A stream does not survive a restart of its sender.
-            if generation != callee.generation {
+            if generation != callee.process_generation {
                 return None;
             }
             if let Some(symbols) = symbols {
-                transfer.handle_request(&symbols).ok()?;
+                transfer.handle_reconcile_request(&symbols).ok()?;
             }
-            let chunk = transfer.next().await.ok()??;
+            let chunk = transfer.next_chunk().await.ok()??;
             Some((chunk, (generation, transfer)))
         };
         let response = tokio::time::timeout(stall, call_peer(weak_world, context, from, serve)).await;
         let Ok(Some((chunk, rest))) = response else { return None };
         outgoing = Some(rest);
-        request = incoming.requested_symbols(&chunk);
+        request = incoming.reply_with_requested_symbols(&chunk);
         if let Some(delivered_writes) = incoming.merge_chunk(chunk).await.ok()? {
             return Some(delivered_writes);
         }
@@ -146,12 +162,17 @@ async fn transfer_partition(
 impl World {
     /// Starts copying the records of `partition` from the replica `from`. When the transfer ends, the node's
     /// replication state machine receives `Event::TransferEnded`.
-    pub(super) fn start_transfer(&mut self, process: (NodeId, u64), from: ReplicaId, partition: Partition) {
+    pub(super) fn start_partition_transfer(
+        &mut self,
+        process: (NodeId, u64),
+        from: ReplicaId,
+        partition: Partition,
+    ) {
         let weak_world = self.weak_handle();
         let Some(running) = self.running_node(process) else { return };
         let context = running.context.clone();
         let spawn = context.env.spawn.clone();
-        self.trace(&("transfer", process, from, partition));
+        self.add_to_trace_hash(&("transfer", process, from, partition));
         spawn.spawn(
             "replication.transfer",
             Box::pin(async move {
@@ -172,12 +193,19 @@ impl World {
         spawn.spawn(
             "replication.compare_records",
             Box::pin(async move {
-                let fetch_states =
-                    |replica, keys| fetch_from(&weak_world, &context, replica, keys, FetchScope::State);
+                let fetch_states = |replica, keys| {
+                    fetch_records_from_replica(&weak_world, &context, replica, keys, FetchScope::State)
+                };
                 let engine = &*context.engine;
-                let replica = context.origin.replica;
-                let compared =
-                    compare_records(engine, &context.membership, replica, partitions, fetch_states).await;
+                let replica = context.write_origin.replica;
+                let compared = compare_records_with_nearest_replica(
+                    engine,
+                    &context.membership,
+                    replica,
+                    partitions,
+                    fetch_states,
+                )
+                .await;
                 let Some(sim) = weak_world.upgrade() else { return };
                 sim.lock().handle_replication_event(process, Event::RecordsCompared(compared));
             }),
@@ -186,41 +214,43 @@ impl World {
 
     /// Spawns the task that fetches the full state of partial records, of which the node has received only
     /// some writes.
-    pub(super) fn spawn_partial_record_task(&self, context: &Arc<NodeContext>) {
+    pub(super) fn spawn_partial_record_fetcher(&self, context: &Arc<NodeContext>) {
         let weak_world = self.weak_handle();
         let spawn = context.env.spawn.clone();
         let context = context.clone();
-        spawn.spawn("replication.partials", Box::pin(run_partial_record_task(weak_world, context)));
+        spawn.spawn("replication.partials", Box::pin(run_partial_record_fetcher(weak_world, context)));
     }
 
     /// Spawns the task that drops the content of sessions whose idle timeout has expired on all replicas.
-    pub(super) fn spawn_lapse_task(&self, context: &Arc<NodeContext>) {
+    pub(super) fn spawn_idle_expiry_task(&self, context: &Arc<NodeContext>) {
         let weak_world = self.weak_handle();
         let spawn = context.env.spawn.clone();
         let context = context.clone();
-        spawn.spawn("replication.lapse", Box::pin(run_lapse_task(weak_world, context)));
+        spawn.spawn("replication.lapse", Box::pin(run_idle_expiry_task(weak_world, context)));
     }
 
     pub(super) fn connected_peers(&mut self, process: (NodeId, u64)) -> Vec<ReplicaId> {
-        self.running_node(process).map(|running| running.links.keys().copied().collect()).unwrap_or_default()
+        self.running_node(process)
+            .map(|running| running.links_by_peer.keys().copied().collect())
+            .unwrap_or_default()
     }
 }
 
-async fn run_partial_record_task(me: WeakWorld, context: Arc<NodeContext>) {
+async fn run_partial_record_fetcher(weak_world: WeakWorld, context: Arc<NodeContext>) {
     let mut partials = Replica::partial_keys(&*context.engine);
     loop {
         let keys = tokio::select! {
             biased;
             keys = partials.next() => keys,
-            () = tokio::time::sleep(PARTIAL_RETRY_INTERVAL) => {
+            () = tokio::time::sleep(PARTIAL_RECORD_RETRY_INTERVAL) => {
                 let partitions = context.engine.config().partitions();
-                partitions.flat_map(|partition| context.engine.list_partial_keys(partition, PARTIAL_RECORDS_PER_FETCH_MAX)).collect()
+                partitions.flat_map(|partition| context.engine.list_partial_record_keys(partition, PARTIAL_RECORDS_PER_FETCH_MAX)).collect()
             }
         };
-        for (partition, keys) in by_partition(&context.membership, keys) {
+        for (partition, keys) in group_keys_by_partition(&context.membership, keys) {
             for keys in keys.chunks(PARTIAL_RECORDS_PER_FETCH_MAX) {
-                fetch_full_records(&me, &context, partition, keys.to_vec()).await;
-                if me.strong_count() == 0 {
+                fetch_full_records(&weak_world, &context, partition, keys.to_vec()).await;
+                if weak_world.strong_count() == 0 {
                     return;
                 }
             }
@@ -230,35 +260,37 @@ async fn run_partial_record_task(me: WeakWorld, context: Arc<NodeContext>) {
 
 /// Drops the content of sessions whose idle timeout has expired on all replicas, as a real node does. Runs
 /// until the simulation ends.
-async fn run_lapse_task(me: WeakWorld, context: Arc<NodeContext>) {
+async fn run_idle_expiry_task(weak_world: WeakWorld, context: Arc<NodeContext>) {
     let mut idle = Replica::idle_keys(&*context.engine);
-    let replica = context.origin.replica;
-    let timeout = Duration::from_millis(context.config.fetch_timeout_ms);
-    while me.strong_count() > 0 {
+    let replica = context.write_origin.replica;
+    let timeout = Duration::from_millis(context.replication_config.fetch_timeout_ms);
+    while weak_world.strong_count() > 0 {
         let keys = idle.next().await;
-        if !try_set_lapsing(&me, &context, true) {
+        if !try_set_expiring_idle_sessions(&weak_world, &context, true) {
             continue;
         }
         let candidate_count = keys.len();
-        let fetch_heads = |peer, keys| fetch_from(&me, &context, peer, keys, FetchScope::Head);
+        let fetch_heads =
+            |peer, keys| fetch_records_from_replica(&weak_world, &context, peer, keys, FetchScope::Head);
         let lapsed_count =
-            lapse_idle(&*context.engine, &context.membership, replica, keys, timeout, fetch_heads).await;
-        try_set_lapsing(&me, &context, false);
-        let Some(sim) = me.upgrade() else { return };
-        sim.lock().trace(&("lapsed", context.process_id(), candidate_count, lapsed_count));
+            expire_idle_sessions(&*context.engine, &context.membership, replica, keys, timeout, fetch_heads)
+                .await;
+        try_set_expiring_idle_sessions(&weak_world, &context, false);
+        let Some(sim) = weak_world.upgrade() else { return };
+        sim.lock().add_to_trace_hash(&("lapsed", context.process_id(), candidate_count, lapsed_count));
     }
 }
 
 /// Records whether the node is expiring idle sessions. Returns `false` and changes nothing once the final
 /// comparison of replicas has begun, because replicas must not change during the comparison.
-fn try_set_lapsing(weak_world: &WeakWorld, context: &NodeContext, lapsing: bool) -> bool {
+fn try_set_expiring_idle_sessions(weak_world: &WeakWorld, context: &NodeContext, is_expiring: bool) -> bool {
     let Some(sim) = weak_world.upgrade() else { return false };
     let mut world = sim.lock();
-    if world.is_comparing {
+    if world.is_in_comparison_phase {
         return false;
     }
     if let Some(running) = world.running_node(context.process_id()) {
-        running.is_lapsing = lapsing;
+        running.is_expiring_idle_sessions = is_expiring;
     }
     true
 }
@@ -273,16 +305,17 @@ async fn fetch_full_records(
 ) -> (Vec<Key>, Vec<ReplicaId>) {
     let connected =
         weak_world.upgrade().map(|sim| sim.lock().connected_peers(context.process_id())).unwrap_or_default();
-    let mut replicas = nearest_first(&context.membership(), context.origin.replica, partition);
+    let mut replicas = replicas_nearest_first(&context.membership(), context.write_origin.replica, partition);
     replicas.retain(|replica| connected.contains(replica));
-    let fetch_states = |replica, keys| fetch_from(weak_world, context, replica, keys, FetchScope::State);
-    complete_partial_records(&*context.engine, partition, keys, replicas, fetch_states).await
+    let fetch_states =
+        |replica, keys| fetch_records_from_replica(weak_world, context, replica, keys, FetchScope::State);
+    repair_partial_records(&*context.engine, partition, keys, replicas, fetch_states).await
 }
 
 impl World {
     /// Proposes `Change::Synced`, which reports that the node has all the data that `layout_version` assigns
     /// to it. Does nothing if such a proposal is already in progress.
-    pub(super) fn report_synced(
+    pub(super) fn report_layout_synced(
         &mut self,
         process: (NodeId, u64),
         layout_version: u64,
@@ -290,7 +323,7 @@ impl World {
     ) {
         let weak_world = self.weak_handle();
         let Some(running) = self.running_node(process) else { return };
-        if std::mem::replace(&mut running.is_reporting_sync, true) {
+        if std::mem::replace(&mut running.is_proposing_synced_change, true) {
             return;
         }
         let context = running.context.clone();
@@ -298,12 +331,13 @@ impl World {
         spawn.spawn(
             "replication.sync",
             Box::pin(async move {
-                let reported = try_report_synced(&weak_world, &context, layout_version, &partitions).await;
+                let reported =
+                    try_report_layout_synced(&weak_world, &context, layout_version, &partitions).await;
                 let Some(sim) = weak_world.upgrade() else { return };
                 let mut world = sim.lock();
-                world.trace(&("synced", process, layout_version, reported.is_some()));
+                world.add_to_trace_hash(&("synced", process, layout_version, reported.is_some()));
                 if let Some(running) = world.running_node(process) {
-                    running.is_reporting_sync = false;
+                    running.is_proposing_synced_change = false;
                 }
             }),
         );
@@ -312,21 +346,27 @@ impl World {
 
 /// Fetches the full state of every incomplete record in `partitions`, persists the records, and then proposes
 /// `Change::Synced`. Returns `None` if any step fails.
-async fn try_report_synced(
+async fn try_report_layout_synced(
     weak_world: &WeakWorld,
     context: &NodeContext,
     layout_version: u64,
     partitions: &[Partition],
 ) -> Option<()> {
-    let replica = context.origin.replica;
+    let replica = context.write_origin.replica;
     for partition in partitions {
         let complete = |keys| fetch_full_records(weak_world, context, *partition, keys);
-        complete_partition_records(&*context.engine, &context.membership(), replica, *partition, complete)
-            .await
-            .ok()?;
+        repair_partial_records_in_partition(
+            &*context.engine,
+            &context.membership(),
+            replica,
+            *partition,
+            complete,
+        )
+        .await
+        .ok()?;
     }
     Replica::persist(&*context.engine).await.ok()?;
     let change = Change::Synced { replica, layout_version };
-    let outcome = weak_world.upgrade()?.lock().propose(Some(context.node), change);
+    let outcome = weak_world.upgrade()?.lock().propose_membership_change(Some(context.node_id), change);
     outcome.await.ok().map(drop)
 }

@@ -10,8 +10,8 @@ use sojourn_node::env::Environment;
 use sojourn_node::membership::{
     Change, ChangeOutcome, ClusterState, Disk, DiskIdentity, Membership, Refusal,
 };
-use sojourn_node::replication::core::{Core, Topology};
-use sojourn_node::replication::{Acks, Replica, ReplicationConfig};
+use sojourn_node::replication::core::{ReplicationCore, Topology};
+use sojourn_node::replication::{ConfirmationTracker, Replica, ReplicationConfig};
 use sojourn_node::security::PeerIdentity;
 use sojourn_node::session::{Origin, ReplicaId};
 use sojourn_node::store::keys::{ClusterId, MetaValue, NodeName, StoreId, StoreKey};
@@ -20,7 +20,7 @@ use sojourn_node::store::{Batch, EncryptedStore, Store, Tree};
 use tokio::sync::watch;
 
 use super::layout;
-use super::node::{CLUSTER_ID, Machine, NodeContext, RunningNode};
+use super::node::{CLUSTER_ID, NodeContext, RunningNode, SimMachine};
 use super::world::World;
 use crate::plan::{ClusterShape, NodeId, Plan, SessionId};
 use crate::record::NodeState;
@@ -34,33 +34,33 @@ const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The reason why a node failed to start.
 enum StartFailure {
     /// The node's own startup checks failed, or the cluster rejected it.
-    Rejected,
-    Removed,
+    RejectedOrCheckFailed,
+    RemovedFromCluster,
 }
 
 impl World {
     /// Starts a node asynchronously, unless it is already running or is permanently gone.
     pub(super) fn start_node(&mut self, node: NodeId) {
-        let Some(machine) = self.machine(node) else { return };
-        if machine.running.is_some() || machine.is_retired {
+        let Some(machine) = self.machine_mut(node) else { return };
+        if machine.running_process.is_some() || machine.is_decommissioned {
             return;
         }
-        let Some(env) = self.start_generation(node) else { return };
+        let Some(env) = self.prepare_new_process(node) else { return };
         let weak_world = self.weak_handle();
         let plan = self.plan.clone();
-        let Some(machine) = self.machine(node) else { return };
+        let Some(machine) = self.machine_mut(node) else { return };
         let tasks = machine.tasks.clone();
-        let generation = machine.generation;
+        let generation = machine.process_generation;
         tasks.spawn_task(Box::pin(async move {
             if let Err(failure) = boot_node(&weak_world, &plan, (node, generation), env).await
                 && let Some(sim) = weak_world.upgrade()
             {
                 let state = match failure {
-                    StartFailure::Rejected => NodeState::Exited,
-                    StartFailure::Removed => NodeState::Removed,
+                    StartFailure::RejectedOrCheckFailed => NodeState::Exited,
+                    StartFailure::RemovedFromCluster => NodeState::Removed,
                 };
                 let mut world = sim.lock();
-                if world.machine(node).is_some_and(|machine| machine.generation == generation) {
+                if world.machine_mut(node).is_some_and(|machine| machine.process_generation == generation) {
                     world.exit_process(node, state);
                 }
             }
@@ -70,33 +70,33 @@ impl World {
     /// Bootstraps the cluster: writes each initial node's identity to its disk, and commits the node as an
     /// active member.
     pub(super) fn bootstrap_cluster(&mut self) -> Result<(), sojourn_node::store::StoreError> {
-        let nodes: Vec<NodeId> = self.nodes.iter().map(|machine| machine.id).collect();
+        let nodes: Vec<NodeId> = self.machines.iter().map(|machine| machine.id).collect();
         for node in nodes {
-            let Some(machine) = self.machine(node) else { continue };
+            let Some(machine) = self.machine_mut(node) else { continue };
             let store_id = store_id_for(machine.id);
             let replica = ReplicaId(machine.id.0 + 1);
             let mut batch = Batch::default();
-            put_meta(&mut batch, &StoreId(store_id));
-            put_meta(&mut batch, &ClusterId(CLUSTER_ID.into()));
-            put_meta(&mut batch, &NodeName(machine.name.clone()));
-            put_meta(&mut batch, &replica);
+            put_metadata_value(&mut batch, &StoreId(store_id));
+            put_metadata_value(&mut batch, &ClusterId(CLUSTER_ID.into()));
+            put_metadata_value(&mut batch, &NodeName(machine.name.clone()));
+            put_metadata_value(&mut batch, &replica);
             let store = machine.disk.open();
             store.apply(batch)?;
             store.sync()?;
-            let candidate = join_candidate(machine, store_id);
+            let candidate = build_join_candidate(machine, store_id);
             self.raft.add_initial_node(&self.plan.shape, candidate);
         }
         self.raft.finish_initial_rebalancing();
         let state = self.raft.committed_state();
-        for machine in &mut self.nodes {
+        for machine in &mut self.machines {
             machine.cluster_state = Some(state.clone());
         }
         Ok(())
     }
 }
 
-fn join_candidate(machine: &Machine, store_id: [u8; 16]) -> sojourn_node::membership::JoinCandidate {
-    let local = machine.local_node();
+fn build_join_candidate(machine: &SimMachine, store_id: [u8; 16]) -> sojourn_node::membership::JoinCandidate {
+    let local = machine.local_node_settings();
     sojourn_node::membership::JoinCandidate {
         name: local.name,
         region: local.region,
@@ -114,7 +114,7 @@ fn store_id_for(node: NodeId) -> [u8; 16] {
     id
 }
 
-fn put_meta<T: MetaValue>(batch: &mut Batch, value: &T) {
+fn put_metadata_value<T: MetaValue>(batch: &mut Batch, value: &T) {
     batch.put(Tree::Meta, T::KEY.encode(), value.encode());
 }
 
@@ -125,45 +125,48 @@ async fn boot_node(
     process: (NodeId, u64),
     env: Environment,
 ) -> Result<(), StartFailure> {
-    let (disk, local, cluster_state) = with_world(weak_world, process, |world| {
-        let machine = world.machine(process.0)?;
-        Some((machine.disk.clone(), machine.local_node(), machine.cluster_state.clone()))
+    let (disk, local, cluster_state) = with_world_if_process_current(weak_world, process, |world| {
+        let machine = world.machine_mut(process.0)?;
+        Some((machine.disk.clone(), machine.local_node_settings(), machine.cluster_state.clone()))
     })?;
     let encrypted_store = EncryptedStore::open(Arc::new(disk.open()), &DISK_KEY, &env.rng);
-    let store: Arc<dyn Store> = Arc::new(encrypted_store.map_err(|_| StartFailure::Rejected)?);
+    let store: Arc<dyn Store> = Arc::new(encrypted_store.map_err(|_| StartFailure::RejectedOrCheckFailed)?);
     let disk = Disk::new(store.clone(), env.spawn.clone());
     let mut identity =
-        DiskIdentity::load(&disk, &local, &env.rng).await.map_err(|_| StartFailure::Rejected)?;
+        DiskIdentity::load(&disk, &local, &env.rng).await.map_err(|_| StartFailure::RejectedOrCheckFailed)?;
     let join = Change::Join(identity.candidate(&local));
     let (replica, state) = match (identity.replica, cluster_state) {
         (Some(replica), Some(cluster_state)) => (replica, cluster_state),
         _ => {
             let (replica, state) = join_cluster(weak_world, process, &join).await?;
-            identity.save_replica_id(&disk, replica).await.map_err(|_| StartFailure::Rejected)?;
+            identity
+                .save_replica_id(&disk, replica)
+                .await
+                .map_err(|_| StartFailure::RejectedOrCheckFailed)?;
             (replica, state)
         }
     };
     if layout::is_removed(&state, replica) {
-        return Err(StartFailure::Removed);
+        return Err(StartFailure::RemovedFromCluster);
     }
-    let engine =
-        Engine::open(store, engine_config(&plan.shape), env.clone()).map_err(|_| StartFailure::Rejected)?;
+    let engine = Engine::open(store, engine_config(&plan.shape), env.clone())
+        .map_err(|_| StartFailure::RejectedOrCheckFailed)?;
     engine.set_replica(replica);
-    engine.start();
+    engine.start_workers();
     let (membership_sender, membership) = watch::channel(Arc::new(Membership::from(&*state)));
     let context = Arc::new(NodeContext {
-        node: process.0,
-        generation: process.1,
-        origin: Origin { replica, incarnation: engine.origin().incarnation },
+        node_id: process.0,
+        process_generation: process.1,
+        write_origin: Origin { replica, incarnation: engine.origin().incarnation },
         engine,
         env,
-        acks: Acks::default(),
+        write_confirmations: ConfirmationTracker::default(),
         membership,
-        config: Arc::new(replication_config(&plan.shape)),
-        identity: PeerIdentity::Node { name: local.name, region: local.region },
+        replication_config: Arc::new(replication_config(&plan.shape)),
+        tls_identity: PeerIdentity::Node { name: local.name, region: local.region },
     });
-    with_world(weak_world, process, |world| {
-        world.finish_startup(context.clone(), membership_sender, &state);
+    with_world_if_process_current(weak_world, process, |world| {
+        world.finish_node_startup(context.clone(), membership_sender, &state);
         Some(())
     })?;
     announce_address(weak_world, process, &join).await
@@ -177,14 +180,17 @@ async fn join_cluster(
     join: &Change,
 ) -> Result<(ReplicaId, Arc<ClusterState>), StartFailure> {
     loop {
-        let proposed =
-            with_world(weak_world, process, |world| Some(world.propose(Some(process.0), join.clone())))?;
+        let proposed = with_world_if_process_current(weak_world, process, |world| {
+            Some(world.propose_membership_change(Some(process.0), join.clone()))
+        })?;
         match proposed.await {
             Ok(ChangeOutcome::Joined { replica }) => {
-                let state = with_world(weak_world, process, |world| Some(world.raft.committed_state()))?;
+                let state = with_world_if_process_current(weak_world, process, |world| {
+                    Some(world.raft.committed_state())
+                })?;
                 return Ok((replica, state));
             }
-            Ok(_) => return Err(StartFailure::Rejected),
+            Ok(_) => return Err(StartFailure::RejectedOrCheckFailed),
             Err(_) => tokio::time::sleep(JOIN_RETRY_INTERVAL).await,
         }
     }
@@ -198,11 +204,14 @@ async fn announce_address(
     join: &Change,
 ) -> Result<(), StartFailure> {
     loop {
-        let proposed =
-            with_world(weak_world, process, |world| Some(world.propose(Some(process.0), join.clone())))?;
+        let proposed = with_world_if_process_current(weak_world, process, |world| {
+            Some(world.propose_membership_change(Some(process.0), join.clone()))
+        })?;
         match proposed.await {
-            Ok(ChangeOutcome::Refused(Refusal::Removed { .. })) => return Err(StartFailure::Removed),
-            Ok(ChangeOutcome::Refused(_)) => return Err(StartFailure::Rejected),
+            Ok(ChangeOutcome::Refused(Refusal::Removed { .. })) => {
+                return Err(StartFailure::RemovedFromCluster);
+            }
+            Ok(ChangeOutcome::Refused(_)) => return Err(StartFailure::RejectedOrCheckFailed),
             Ok(_) => return Ok(()),
             Err(_) => tokio::time::sleep(JOIN_RETRY_INTERVAL).await,
         }
@@ -211,15 +220,18 @@ async fn announce_address(
 
 /// Locks the simulation's `World`, and runs `action` on it. Fails if the run has ended, the node has stopped
 /// or restarted since `generation`, or `action` returns `None`.
-fn with_world<T>(
+fn with_world_if_process_current<T>(
     weak_world: &Weak<Mutex<World>>,
     (node, generation): (NodeId, u64),
     action: impl FnOnce(&mut World) -> Option<T>,
 ) -> Result<T, StartFailure> {
-    let sim = weak_world.upgrade().ok_or(StartFailure::Rejected)?;
+    let sim = weak_world.upgrade().ok_or(StartFailure::RejectedOrCheckFailed)?;
     let mut world = sim.lock();
-    world.machine(node).filter(|machine| machine.generation == generation).ok_or(StartFailure::Rejected)?;
-    action(&mut world).ok_or(StartFailure::Rejected)
+    world
+        .machine_mut(node)
+        .filter(|machine| machine.process_generation == generation)
+        .ok_or(StartFailure::RejectedOrCheckFailed)?;
+    action(&mut world).ok_or(StartFailure::RejectedOrCheckFailed)
 }
 
 fn engine_config(shape: &ClusterShape) -> EngineConfig {
@@ -254,7 +266,7 @@ pub(super) fn replication_config(shape: &ClusterShape) -> ReplicationConfig {
         // link stays at the default.
         heartbeat_ms: 2 * default.heartbeat_ms,
         heartbeat_misses_max: default.heartbeat_misses_max / 2,
-        release_after_ms: shape.release_after_ms(),
+        release_after_ms: shape.partition_release_delay_ms(),
         ..default
     }
 }
@@ -262,7 +274,7 @@ pub(super) fn replication_config(shape: &ClusterShape) -> ReplicationConfig {
 impl World {
     /// Builds the `RunningNode` of a node that has opened its engine. Then starts its replication state
     /// machine and background tasks, and dials its peers.
-    fn finish_startup(
+    fn finish_node_startup(
         &mut self,
         context: Arc<NodeContext>,
         membership_sender: watch::Sender<Arc<Membership>>,
@@ -270,45 +282,49 @@ impl World {
     ) {
         let process = context.process_id();
         let bounds = Replica::clock_bounds(&*context.engine);
-        let topology = Topology::new(context.origin, &context.membership());
-        let replication_core =
-            Core::new((*context.config).clone(), topology, bounds, context.env.clock.now());
+        let topology = Topology::new(context.write_origin, &context.membership());
+        let replication_core = ReplicationCore::new(
+            (*context.replication_config).clone(),
+            topology,
+            bounds,
+            context.env.clock.now(),
+        );
         Replica::set_clock(&*context.engine, replication_core.clock_verdict());
-        context.engine.set_current_until(replication_core.serving_deadline());
+        context.engine.set_caught_up_until(replication_core.serving_deadline());
         let rng = context.env.rng.fork("replication.core");
-        let links = BTreeMap::new();
-        let dial_backoff_ms = BTreeMap::new();
+        let links_by_peer = BTreeMap::new();
+        let dial_backoff_ms_by_peer = BTreeMap::new();
         let context = context.clone();
-        let links_opened = 0;
-        let is_reporting_sync = false;
-        let is_lapsing = false;
-        let buffered_bytes_max = 0;
+        let opened_link_count = 0;
+        let is_proposing_synced_change = false;
+        let is_expiring_idle_sessions = false;
+        let peak_peer_buffer_bytes = 0;
         let coordinator = self.build_coordinator(&context);
         let running = RunningNode {
             context: context.clone(),
             coordinator,
             replication_core,
             membership_sender,
-            is_reporting_sync,
-            is_lapsing,
+            is_proposing_synced_change,
+            is_expiring_idle_sessions,
             rng,
-            links,
-            links_opened,
-            buffered_bytes_max,
-            accepted_peers: BTreeSet::new(),
-            dial_backoff_ms,
+            links_by_peer,
+            opened_link_count,
+            peak_peer_buffer_bytes,
+            peers_with_inbound_link: BTreeSet::new(),
+            dial_backoff_ms_by_peer,
         };
-        let Some(machine) = self.machine(process.0) else { return };
-        machine.running = Some(running);
+        let Some(machine) = self.machine_mut(process.0) else { return };
+        machine.running_process = Some(running);
         if machine.cluster_state.as_ref().is_none_or(|known| known.epoch < state.epoch) {
             machine.cluster_state = Some(state.clone());
         }
-        self.trace(&("start", process, context.origin));
+        self.add_to_trace_hash(&("start", process, context.write_origin));
         self.update_readiness(process.0);
         self.spawn_commit_listener(&context);
-        self.spawn_partial_record_task(&context);
-        self.spawn_lapse_task(&context);
-        self.schedule_core_tick(process);
+        self.spawn_partial_record_fetcher(&context);
+        self.spawn_idle_expiry_task(&context);
+        self.schedule_replication_timer(process);
         self.dial_new_members(process);
         // Probe before any peer has sent data, to observe exactly what the node recovered from its own disk.
         for session in 0..self.plan.shape.sessions {

@@ -14,24 +14,24 @@ use tokio::task::AbortHandle;
 use crate::plan::LatencyRange;
 
 /// The number of stored task handles at which a `TaskGroup` discards the handles of finished tasks.
-const HANDLES_MAX: usize = 64;
+const HANDLE_PRUNE_THRESHOLD: usize = 64;
 
 /// The latency model of a node's disk.
-pub(super) struct DiskLatency {
+pub(super) struct DiskLatencyModel {
     base_latency: LatencyRange,
     extra_latency_ms: AtomicU64,
-    has_delayed_operation: AtomicBool,
+    was_any_operation_delayed: AtomicBool,
     rng: Mutex<StdRng>,
 }
 
-impl DiskLatency {
+impl DiskLatencyModel {
     pub(super) fn new(base_latency: LatencyRange, seed: u64) -> Self {
         let extra_latency_ms = AtomicU64::new(0);
-        let has_delayed_operation = AtomicBool::new(false);
+        let was_any_operation_delayed = AtomicBool::new(false);
         Self {
             base_latency,
             extra_latency_ms,
-            has_delayed_operation,
+            was_any_operation_delayed,
             rng: Mutex::new(StdRng::seed_from_u64(seed)),
         }
     }
@@ -39,19 +39,19 @@ impl DiskLatency {
     /// Adds `extra_ms` milliseconds to every later disk operation.
     pub(super) fn set_extra_latency_ms(&self, extra_ms: u64) {
         self.extra_latency_ms.store(extra_ms, Ordering::Relaxed);
-        self.has_delayed_operation.store(false, Ordering::Relaxed);
+        self.was_any_operation_delayed.store(false, Ordering::Relaxed);
     }
 
     /// Returns whether any disk operation was delayed since the extra latency was set.
-    pub(super) fn has_delayed_operation(&self) -> bool {
-        self.has_delayed_operation.load(Ordering::Relaxed)
+    pub(super) fn was_any_operation_delayed(&self) -> bool {
+        self.was_any_operation_delayed.load(Ordering::Relaxed)
     }
 
     fn sample_latency(&self) -> Duration {
         let us = self.rng.lock().random_range(self.base_latency.us_min..=self.base_latency.us_max);
         let extra_ms = self.extra_latency_ms.load(Ordering::Relaxed);
         if extra_ms > 0 {
-            self.has_delayed_operation.store(true, Ordering::Relaxed);
+            self.was_any_operation_delayed.store(true, Ordering::Relaxed);
         }
         Duration::from_micros(us) + Duration::from_millis(extra_ms)
     }
@@ -61,19 +61,19 @@ impl DiskLatency {
 struct TaskGroupState {
     is_paused: AtomicBool,
     is_killed: AtomicBool,
-    paused_wakers: Mutex<Vec<Waker>>,
-    handles: Mutex<Vec<AbortHandle>>,
+    paused_task_wakers: Mutex<Vec<Waker>>,
+    abort_handles: Mutex<Vec<AbortHandle>>,
 }
 
 /// Spawns the tasks of one node process, and pauses or kills them together.
 #[derive(Clone)]
 pub(super) struct TaskGroup {
     state: Arc<TaskGroupState>,
-    disk_latency: Arc<DiskLatency>,
+    disk_latency: Arc<DiskLatencyModel>,
 }
 
 impl TaskGroup {
-    pub(super) fn new(disk_latency: Arc<DiskLatency>) -> Self {
+    pub(super) fn new(disk_latency: Arc<DiskLatencyModel>) -> Self {
         Self { state: Arc::default(), disk_latency }
     }
 
@@ -84,13 +84,13 @@ impl TaskGroup {
 
     pub(super) fn resume(&self) {
         self.state.is_paused.store(false, Ordering::Relaxed);
-        self.state.paused_wakers.lock().drain(..).for_each(Waker::wake);
+        self.state.paused_task_wakers.lock().drain(..).for_each(Waker::wake);
     }
 
     /// Aborts all tasks, and prevents new ones from starting.
     pub(super) fn kill(&self) {
         self.state.is_killed.store(true, Ordering::Relaxed);
-        self.state.handles.lock().drain(..).for_each(|handle| handle.abort());
+        self.state.abort_handles.lock().drain(..).for_each(|handle| handle.abort());
     }
 
     #[allow(clippy::disallowed_methods, reason = "this is the seam")]
@@ -98,9 +98,9 @@ impl TaskGroup {
         if self.state.is_killed.load(Ordering::Relaxed) {
             return;
         }
-        let task = tokio::spawn(GroupTask { task: Some(task), group: self.state.clone() });
-        let mut handles = self.state.handles.lock();
-        if handles.len() >= HANDLES_MAX {
+        let task = tokio::spawn(PausableTask { task: Some(task), group_state: self.state.clone() });
+        let mut handles = self.state.abort_handles.lock();
+        if handles.len() >= HANDLE_PRUNE_THRESHOLD {
             handles.retain(|handle| !handle.is_finished());
         }
         handles.push(task.abort_handle());
@@ -122,19 +122,19 @@ impl Spawn for TaskGroup {
 }
 
 /// A task that is suspended while its group is paused, and dropped when its group is killed.
-struct GroupTask {
+struct PausableTask {
     task: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
-    group: Arc<TaskGroupState>,
+    group_state: Arc<TaskGroupState>,
 }
 
-impl Future for GroupTask {
+impl Future for PausableTask {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        if self.group.is_killed.load(Ordering::Relaxed) {
+        if self.group_state.is_killed.load(Ordering::Relaxed) {
             self.task = None;
-        } else if self.group.is_paused.load(Ordering::Relaxed) {
-            self.group.paused_wakers.lock().push(context.waker().clone());
+        } else if self.group_state.is_paused.load(Ordering::Relaxed) {
+            self.group_state.paused_task_wakers.lock().push(context.waker().clone());
             return Poll::Pending;
         }
         self.task.as_mut().map_or(Poll::Ready(()), |task| task.as_mut().poll(context))

@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::plan::{
-    Action, ClusterShape, Consistency, Durability, Fault, IdChoice, LatencyRange, Level, NodeId,
-    PLAN_VERSION, PartitionMode, PlannedFault, PlannedOperation, RegionShape, SessionId, TokenChoice,
+    Action, ClusterShape, Consistency, Durability, Fault, IdChoice, LatencyRange, Level,
+    NetworkPartitionMode, NodeId, PLAN_VERSION, PlannedFault, PlannedOperation, RegionShape, SessionId,
+    TokenChoice,
 };
 
 fn three_region_shape() -> ClusterShape {
@@ -75,7 +76,7 @@ fn plan_with_faults(seed: u64) -> Plan {
         converge_ms_max: 30_000,
         operations: (0..60).map(planned_operation).collect(),
         faults: vec![
-            fault(2_000, 4_000, Fault::RegionCut { region: 1, cut: PartitionMode::Drop }),
+            fault(2_000, 4_000, Fault::RegionCut { region: 1, cut: NetworkPartitionMode::Drop }),
             fault(4_000, 2_000, Fault::PowerLoss { node: NodeId(0), torn: true }),
             fault(7_000, 3_000, Fault::Pause { node: NodeId(5) }),
         ],
@@ -91,9 +92,9 @@ fn invariants_hold_under_region_partition_power_loss_and_pause() {
     let plan = plan_with_faults(1);
     let outcome = run_plan(&plan);
     assert_eq!(outcome.violation, None);
-    assert!(outcome.counts.succeeded > 50, "{:?}", outcome.counts);
-    assert!(outcome.faults.values().all(|observed| *observed), "{:?}", outcome.faults);
-    assert_eq!(outcome.faults.len(), 3);
+    assert!(outcome.request_counts.succeeded_count > 50, "{:?}", outcome.request_counts);
+    assert!(outcome.fault_coverage.values().all(|observed| *observed), "{:?}", outcome.fault_coverage);
+    assert_eq!(outcome.fault_coverage.len(), 3);
 }
 
 #[test]

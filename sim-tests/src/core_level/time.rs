@@ -8,19 +8,19 @@ use tokio::time::Instant;
 /// Measures simulated time since the start of the run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SimTime {
-    start: Instant,
+    started_at: Instant,
 }
 
 impl SimTime {
     /// Starts measuring at the current instant.
     #[allow(clippy::disallowed_methods, reason = "this is the seam")]
     pub(super) fn start() -> Self {
-        Self { start: Instant::now() }
+        Self { started_at: Instant::now() }
     }
 
     #[allow(clippy::disallowed_methods, reason = "this is the seam")]
     pub(super) fn elapsed(self) -> Duration {
-        Instant::now().saturating_duration_since(self.start)
+        Instant::now().saturating_duration_since(self.started_at)
     }
 
     pub(super) fn now_us(self) -> u64 {
@@ -28,6 +28,6 @@ impl SimTime {
     }
 
     pub(super) fn instant_at(self, at_us: u64) -> Instant {
-        self.start + Duration::from_micros(at_us)
+        self.started_at + Duration::from_micros(at_us)
     }
 }

@@ -16,7 +16,7 @@ use super::faults::FaultTracker;
 use super::links::LinkConnection;
 use super::membership::SimRaft;
 use super::network::NetworkModel;
-use super::node::Machine;
+use super::node::SimMachine;
 use super::observe::Observer;
 use super::operations::ClientSessions;
 use super::time::SimTime;
@@ -31,14 +31,14 @@ type WorldAction = Box<dyn FnOnce(&mut World) + Send>;
 /// An action scheduled for a point in simulated time. Actions with the same time run in the order in which
 /// they were scheduled.
 struct ScheduledAction {
-    at_us: u64,
-    sequence: u64,
+    due_at_us: u64,
+    sequence_number: u64,
     action: WorldAction,
 }
 
 impl PartialEq for ScheduledAction {
     fn eq(&self, other: &Self) -> bool {
-        self.sequence == other.sequence
+        self.sequence_number == other.sequence_number
     }
 }
 
@@ -53,63 +53,63 @@ impl PartialOrd for ScheduledAction {
 impl Ord for ScheduledAction {
     /// Reverses the order, so that the max-heap pops the earliest action first.
     fn cmp(&self, other: &Self) -> Ordering {
-        (other.at_us, other.sequence).cmp(&(self.at_us, self.sequence))
+        (other.due_at_us, other.sequence_number).cmp(&(self.due_at_us, self.sequence_number))
     }
 }
 
 /// The entire state of a core-level simulation: nodes, network, clients, faults and the event queue.
 pub(super) struct World {
     pub(super) plan: Arc<Plan>,
-    pub(super) time: SimTime,
+    pub(super) true_time: SimTime,
     /// The source of the simulation's random choices, such as latencies and packet loss.
     pub(super) rng: StdRng,
     pub(super) network: NetworkModel,
-    pub(super) nodes: Vec<Machine>,
+    pub(super) machines: Vec<SimMachine>,
     pub(super) connections: BTreeMap<u64, LinkConnection>,
-    pub(super) connections_opened: u64,
+    pub(super) opened_connection_count: u64,
     /// For each connection ID, the peer that was dialed and the time of the dial in microseconds.
-    pub(super) dials: BTreeMap<u64, (sojourn_node::session::ReplicaId, u64)>,
+    pub(super) dials_by_connection_id: BTreeMap<u64, (sojourn_node::session::ReplicaId, u64)>,
     pub(super) raft: SimRaft,
-    pub(super) sessions: ClientSessions,
-    pub(super) faults: FaultTracker,
+    pub(super) client_sessions: ClientSessions,
+    pub(super) fault_tracker: FaultTracker,
     pub(super) observer: Observer,
     /// Whether the final comparison of replicas has begun. From then on, nodes stop expiring idle sessions,
     /// so that their records do not change.
-    pub(super) is_comparing: bool,
+    pub(super) is_in_comparison_phase: bool,
     /// Whether the run has ended, which stops the event loop.
-    pub(super) has_ended: bool,
+    pub(super) has_run_ended: bool,
     weak_self: Weak<Mutex<World>>,
     recorder: Recorder,
     event_queue: BinaryHeap<ScheduledAction>,
-    scheduled_count: u64,
-    wake_event_loop: Arc<Notify>,
+    scheduled_action_count: u64,
+    event_loop_notify: Arc<Notify>,
 }
 
 impl World {
     /// Creates a world that has no nodes yet.
     pub(super) fn new(plan: &Plan, recorder: Recorder) -> SharedWorld {
-        let time = SimTime::start();
+        let true_time = SimTime::start();
         let plan = Arc::new(plan.clone());
         Arc::new_cyclic(|me| {
             Mutex::new(Self {
-                time,
+                true_time,
                 rng: StdRng::seed_from_u64(derive_seed(&plan, "network")),
                 network: NetworkModel::new(&plan),
-                nodes: Vec::new(),
+                machines: Vec::new(),
                 connections: BTreeMap::new(),
-                connections_opened: 0,
-                dials: BTreeMap::new(),
+                opened_connection_count: 0,
+                dials_by_connection_id: BTreeMap::new(),
                 raft: SimRaft::default(),
-                sessions: ClientSessions::new(&plan),
-                faults: FaultTracker::new(&plan),
+                client_sessions: ClientSessions::new(&plan),
+                fault_tracker: FaultTracker::new(&plan),
                 observer: Observer::default(),
-                is_comparing: false,
-                has_ended: false,
+                is_in_comparison_phase: false,
+                has_run_ended: false,
                 weak_self: me.clone(),
                 recorder,
                 event_queue: BinaryHeap::new(),
-                scheduled_count: 0,
-                wake_event_loop: Arc::default(),
+                scheduled_action_count: 0,
+                event_loop_notify: Arc::default(),
                 plan,
             })
         })
@@ -120,26 +120,26 @@ impl World {
     }
 
     pub(super) fn now_us(&self) -> u64 {
-        self.time.now_us()
+        self.true_time.now_us()
     }
 
     /// Records an event, and ends the run if an invariant is violated.
-    pub(super) fn record(&mut self, event: RunEvent) {
-        if !self.recorder.record(self.time.now_us(), event) {
+    pub(super) fn record_event(&mut self, event: RunEvent) {
+        if !self.recorder.record(self.true_time.now_us(), event) {
             self.end_run();
         }
     }
 
     /// Mixes `detail` into the run's trace hash. Two runs of the same plan must produce the same hash, which
     /// shows that the simulation is deterministic.
-    pub(super) fn trace(&mut self, detail: &impl Hash) {
-        self.recorder.trace(self.time.now_us(), detail);
+    pub(super) fn add_to_trace_hash(&mut self, detail: &impl Hash) {
+        self.recorder.add_to_trace_hash(self.true_time.now_us(), detail);
     }
 
     /// Ends the run and stops the event loop.
     pub(super) fn end_run(&mut self) {
-        self.has_ended = true;
-        self.wake_event_loop.notify_one();
+        self.has_run_ended = true;
+        self.event_loop_notify.notify_one();
     }
 
     /// Schedules `action` to run after `delay_us` microseconds.
@@ -148,19 +148,19 @@ impl World {
         delay_us: u64,
         action: impl FnOnce(&mut World) + Send + 'static,
     ) {
-        self.schedule_at_us(self.time.now_us() + delay_us, action);
+        self.schedule_at_us(self.true_time.now_us() + delay_us, action);
     }
 
     /// Schedules `action` to run at the simulated time `at_us`.
-    pub(super) fn schedule_at_us(&mut self, at_us: u64, act: impl FnOnce(&mut World) + Send + 'static) {
-        self.scheduled_count += 1;
+    pub(super) fn schedule_at_us(&mut self, due_at_us: u64, act: impl FnOnce(&mut World) + Send + 'static) {
+        self.scheduled_action_count += 1;
         // The event loop sleeps until the earliest action, so wake it if this action is earlier.
-        if self.event_queue.peek().is_none_or(|first| at_us < first.at_us) {
-            self.wake_event_loop.notify_one();
+        if self.event_queue.peek().is_none_or(|first| due_at_us < first.due_at_us) {
+            self.event_loop_notify.notify_one();
         }
         self.event_queue.push(ScheduledAction {
-            at_us,
-            sequence: self.scheduled_count,
+            due_at_us,
+            sequence_number: self.scheduled_action_count,
             action: Box::new(act),
         });
     }
@@ -174,11 +174,13 @@ impl World {
         action: impl FnOnce(&mut World) + Send + 'static,
     ) {
         self.schedule_after_us(delay_us, move |world| {
-            let Some(machine) = world.machine(node).filter(|machine| machine.generation == generation) else {
+            let Some(machine) =
+                world.machine_mut(node).filter(|machine| machine.process_generation == generation)
+            else {
                 return;
             };
             if machine.is_paused {
-                machine.deferred_actions.push(Box::new(action));
+                machine.actions_awaiting_resume.push(Box::new(action));
             } else {
                 action(world);
             }
@@ -202,7 +204,8 @@ impl World {
             return on_done(self, outcome);
         }
         let weak_world = self.weak_self.clone();
-        let Some(machine) = self.machine(node).filter(|machine| machine.generation == generation) else {
+        let Some(machine) = self.machine_mut(node).filter(|machine| machine.process_generation == generation)
+        else {
             return;
         };
         machine.tasks.spawn_task(Box::pin(async move {
@@ -213,19 +216,19 @@ impl World {
         }));
     }
 
-    pub(super) fn machine(&mut self, node: NodeId) -> Option<&mut Machine> {
-        self.nodes.get_mut(usize::from(node.0))
+    pub(super) fn machine_mut(&mut self, node: NodeId) -> Option<&mut SimMachine> {
+        self.machines.get_mut(usize::from(node.0))
     }
 
     /// Runs all actions that are due. Returns the time of the next action, if there is one.
     fn run_due_actions(&mut self) -> Option<u64> {
         // The runtime's clock is paused, so time cannot advance during this loop.
-        let now_us = self.time.now_us();
-        while !self.has_ended
+        let now_us = self.true_time.now_us();
+        while !self.has_run_ended
             && let Some(first) = self.event_queue.peek()
         {
-            if first.at_us > now_us {
-                return Some(first.at_us);
+            if first.due_at_us > now_us {
+                return Some(first.due_at_us);
             }
             if let Some(scheduled) = self.event_queue.pop() {
                 (scheduled.action)(self);
@@ -236,10 +239,10 @@ impl World {
 
     /// Drops all nodes and pending actions. Returns the recorder and the elapsed simulated time in
     /// microseconds.
-    pub(super) fn finish(&mut self, placeholder: Recorder) -> (Recorder, u64) {
+    pub(super) fn tear_down(&mut self, placeholder: Recorder) -> (Recorder, u64) {
         self.event_queue.clear();
-        self.nodes.clear();
-        (std::mem::replace(&mut self.recorder, placeholder), self.time.now_us())
+        self.machines.clear();
+        (std::mem::replace(&mut self.recorder, placeholder), self.true_time.now_us())
     }
 }
 
@@ -247,11 +250,11 @@ impl World {
 pub(super) async fn run_event_loop(sim: &SharedWorld) {
     let (time, wake) = {
         let world = sim.lock();
-        (world.time, world.wake_event_loop.clone())
+        (world.true_time, world.event_loop_notify.clone())
     };
     loop {
         let next = sim.lock().run_due_actions();
-        if sim.lock().has_ended {
+        if sim.lock().has_run_ended {
             return;
         }
         let Some(next_us) = next else {

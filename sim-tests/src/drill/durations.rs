@@ -36,9 +36,9 @@ pub(super) fn parse_duration_ms(text: &str) -> Result<u64, String> {
 
 /// A duration in milliseconds, deserialized from a string such as `1.5s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Millis(pub(super) u64);
+pub(super) struct DurationMs(pub(super) u64);
 
-impl<'de> Deserialize<'de> for Millis {
+impl<'de> Deserialize<'de> for DurationMs {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         parse_duration_ms(&text).map(Self).map_err(D::Error::custom)

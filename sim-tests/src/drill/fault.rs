@@ -3,13 +3,13 @@
 use toml::Spanned;
 
 use super::error::DrillError;
-use super::fields::{FaultFieldReader, FaultTable};
+use super::fields::{FaultFieldReader, RawFaultTable};
 use super::file::DrillFile;
 use crate::plan::{Fault, PlannedFault, supported_fault_classes};
 use crate::prose::{ClusterNames, format_duration_ms};
 
 /// How long a fault lasts, in milliseconds, if its `[[fault]]` table does not set the `for` key.
-const DURATION_MS_DEFAULT: u64 = 10_000;
+const FAULT_DURATION_MS_DEFAULT: u64 = 10_000;
 
 /// Parses all `[[fault]]` tables of a drill file. `text` is the file's source, which is needed to report line
 /// numbers in errors.
@@ -21,21 +21,21 @@ pub(super) fn parse_faults(text: &str, file: &DrillFile) -> Result<Vec<PlannedFa
 fn parse_fault(
     text: &str,
     file: &DrillFile,
-    table: &Spanned<FaultTable>,
+    table: &Spanned<RawFaultTable>,
     names: &ClusterNames,
 ) -> Result<PlannedFault, DrillError> {
     let mut fields = FaultFieldReader::new(text, table, names);
     let kinds: Vec<_> = supported_fault_classes(file.level).map(|class| (class.kind(), class)).collect();
     let class = fields.read_keyword("kind", kinds.iter().copied())?;
     let at_ms = fields.read_duration_ms("at", "a start time such as \"10s\"")?;
-    let lasts_ms = fields.read_duration_ms_or("for", DURATION_MS_DEFAULT)?;
+    let lasts_ms = fields.read_duration_ms_or("for", FAULT_DURATION_MS_DEFAULT)?;
     if at_ms + lasts_ms >= file.lasts.0 {
         let drill_duration = format_duration_ms(file.lasts.0);
-        return Err(
-            fields.error(format!("`at` plus `for` must be less than `lasts`, which is {drill_duration}"))
-        );
+        return Err(fields.error_at_table_start(format!(
+            "`at` plus `for` must be less than `lasts`, which is {drill_duration}"
+        )));
     }
-    let fault = Fault::of_class(class, &mut fields)?;
-    fields.finish()?;
+    let fault = Fault::from_class_and_parameters(class, &mut fields)?;
+    fields.ensure_no_unknown_fields()?;
     Ok(PlannedFault { at_ms, lasts_ms, fault })
 }

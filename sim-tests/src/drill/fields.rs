@@ -8,33 +8,43 @@ use toml::{Spanned, Value};
 use super::durations::parse_duration_ms;
 use super::error::DrillError;
 use crate::name_lookup::find_by_name;
-use crate::plan::{FaultParameterSource, NodeId, PartitionMode};
+use crate::plan::{FaultParameterSource, NetworkPartitionMode, NodeId};
 use crate::prose::ClusterNames;
 
 /// The raw keys and values of a `[[fault]]` table, with their positions in the file.
-pub(super) type FaultTable = BTreeMap<String, Spanned<Value>>;
+pub(super) type RawFaultTable = BTreeMap<String, Spanned<Value>>;
 
 /// Consumes the fields of a `[[fault]]` table one at a time, so that leftover fields can be reported as
 /// unknown.
 pub(super) struct FaultFieldReader<'a> {
     file_text: &'a str,
-    table_offset: usize,
-    unread_fields: FaultTable,
+    table_byte_offset: usize,
+    unread_fields: RawFaultTable,
     /// The field names that have been looked up so far. If the table has an unknown field, the error message
     /// lists these names as the valid choices.
-    allowed_fields: Vec<&'static str>,
-    names: &'a ClusterNames,
+    allowed_field_names: Vec<&'static str>,
+    cluster_names: &'a ClusterNames,
 }
 
 impl<'a> FaultFieldReader<'a> {
-    pub(super) fn new(file_text: &'a str, table: &Spanned<FaultTable>, names: &'a ClusterNames) -> Self {
+    pub(super) fn new(
+        file_text: &'a str,
+        table: &Spanned<RawFaultTable>,
+        cluster_names: &'a ClusterNames,
+    ) -> Self {
         let unread_fields = table.get_ref().clone();
-        Self { file_text, table_offset: table.span().start, unread_fields, allowed_fields: Vec::new(), names }
+        Self {
+            file_text,
+            table_byte_offset: table.span().start,
+            unread_fields,
+            allowed_field_names: Vec::new(),
+            cluster_names,
+        }
     }
 
     /// Creates an error that reports the first line of this `[[fault]]` table as its location.
-    pub(super) fn error(&self, detail: impl Into<String>) -> DrillError {
-        DrillError::at_offset(self.file_text, self.table_offset, detail)
+    pub(super) fn error_at_table_start(&self, detail: impl Into<String>) -> DrillError {
+        DrillError::at_byte_offset(self.file_text, self.table_byte_offset, detail)
     }
 
     fn read_optional<T>(
@@ -42,10 +52,11 @@ impl<'a> FaultFieldReader<'a> {
         name: &'static str,
         read: impl FnOnce(&Value) -> Result<T, String>,
     ) -> Result<Option<T>, DrillError> {
-        self.allowed_fields.push(name);
+        self.allowed_field_names.push(name);
         let Some(value) = self.unread_fields.remove(name) else { return Ok(None) };
-        let invalid_value =
-            |detail| DrillError::at_offset(self.file_text, value.span().start, format!("`{name}`: {detail}"));
+        let invalid_value = |detail| {
+            DrillError::at_byte_offset(self.file_text, value.span().start, format!("`{name}`: {detail}"))
+        };
         read(value.get_ref()).map(Some).map_err(invalid_value)
     }
 
@@ -56,7 +67,9 @@ impl<'a> FaultFieldReader<'a> {
         read: impl FnOnce(&Value) -> Result<T, String>,
     ) -> Result<T, DrillError> {
         let value = self.read_optional(name, read)?;
-        value.ok_or_else(|| self.error(format!("this fault needs `{name}`; expected {expected}")))
+        value.ok_or_else(|| {
+            self.error_at_table_start(format!("this fault needs `{name}`; expected {expected}"))
+        })
     }
 
     /// Reads the required field `name`, whose value must be one of the strings in `keywords`. Returns the
@@ -97,11 +110,11 @@ impl<'a> FaultFieldReader<'a> {
     }
 
     /// Returns an error if the table contains a field that was not read.
-    pub(super) fn finish(self) -> Result<(), DrillError> {
+    pub(super) fn ensure_no_unknown_fields(self) -> Result<(), DrillError> {
         let Some((name, value)) = self.unread_fields.iter().next() else { return Ok(()) };
-        let allowed = self.allowed_fields.join(", ");
+        let allowed = self.allowed_field_names.join(", ");
         let detail = format!("this fault kind has no `{name}` parameter; expected one of: {allowed}");
-        Err(DrillError::at_offset(self.file_text, value.span().start, detail))
+        Err(DrillError::at_byte_offset(self.file_text, value.span().start, detail))
     }
 }
 
@@ -109,29 +122,31 @@ impl FaultParameterSource for FaultFieldReader<'_> {
     type Error = DrillError;
 
     fn region(&mut self) -> Result<u16, DrillError> {
-        let names = self.names;
-        let expected = format!("one of: {}", names.all_regions().join(", "));
+        let names = self.cluster_names;
+        let expected = format!("one of: {}", names.region_names().join(", "));
         self.read_required("region", &expected, |value| {
             let name = expect_string(value)?;
-            names.find_region(name).ok_or_else(|| format!("unknown region {name:?}; expected {expected}"))
+            names
+                .find_region_index(name)
+                .ok_or_else(|| format!("unknown region {name:?}; expected {expected}"))
         })
     }
 
     /// Reads the `cut` field, which selects whether a network partition drops or delays messages. The default
     /// is to drop them.
-    fn partition_mode(&mut self) -> Result<PartitionMode, DrillError> {
+    fn partition_mode(&mut self) -> Result<NetworkPartitionMode, DrillError> {
         let cut = self.read_optional("cut", |value| match expect_string(value)? {
-            "drop" => Ok(PartitionMode::Drop),
-            "hold" => Ok(PartitionMode::Hold),
+            "drop" => Ok(NetworkPartitionMode::Drop),
+            "hold" => Ok(NetworkPartitionMode::Hold),
             other => {
                 Err(format!("unknown value {other:?}; expected drop (lose messages) or hold (delay them)"))
             }
         })?;
-        Ok(cut.unwrap_or(PartitionMode::Drop))
+        Ok(cut.unwrap_or(NetworkPartitionMode::Drop))
     }
 
     fn node(&mut self, field: &'static str) -> Result<NodeId, DrillError> {
-        let names = self.names;
+        let names = self.cluster_names;
         self.read_required(field, "a node such as \"eu-1\"", |value| parse_node(value, names))
     }
 
@@ -144,7 +159,7 @@ impl FaultParameterSource for FaultFieldReader<'_> {
     }
 
     fn nodes(&mut self, field: &'static str) -> Result<Vec<NodeId>, DrillError> {
-        let names = self.names;
+        let names = self.cluster_names;
         self.read_required(field, "a list of nodes such as [\"eu-1\", \"us-2\"]", |value| {
             let list = value.as_array().ok_or("must be a list of nodes such as [\"eu-1\", \"us-2\"]")?;
             let nodes: Result<Vec<NodeId>, String> =
@@ -205,6 +220,8 @@ fn expect_string(value: &Value) -> Result<&str, String> {
 
 fn parse_node(value: &Value, names: &ClusterNames) -> Result<NodeId, String> {
     let name = expect_string(value)?;
-    let found = names.find_node(name);
-    found.ok_or_else(|| format!("unknown node {name:?}; expected one of: {}", names.all_nodes().join(", ")))
+    let found = names.find_node_id(name);
+    found.ok_or_else(|| {
+        format!("unknown node {name:?}; expected one of: {}", names.initial_node_names().join(", "))
+    })
 }

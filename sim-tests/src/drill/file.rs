@@ -3,9 +3,9 @@
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::durations::{LatencySpec, Millis};
+use super::durations::{DurationMs, LatencySpec};
 use super::error::DrillError;
-use super::fields::FaultTable;
+use super::fields::RawFaultTable;
 use crate::plan::{ClusterShape, Consistency, Durability, LatencyRange, Level, RegionShape};
 
 /// The contents of a drill file: the TOML description of a cluster, a workload and the faults to simulate.
@@ -18,10 +18,10 @@ pub(super) struct DrillFile {
     pub(super) level: Level,
     /// How long the workload runs. All faults must end within this time.
     #[serde(default = "lasts_default")]
-    pub(super) lasts: Millis,
+    pub(super) lasts: DurationMs,
     /// The time limit for the replicas to converge after the workload ends.
     #[serde(default = "lasts_default")]
-    pub(super) converges_within: Millis,
+    pub(super) converges_within: DurationMs,
     /// The cluster's regions, from the file's `[[region]]` tables.
     #[serde(default)]
     region: Vec<RegionConfig>,
@@ -35,7 +35,7 @@ pub(super) struct DrillFile {
     pub(super) workload: WorkloadConfig,
     /// The file's unparsed `[[fault]]` tables.
     #[serde(default)]
-    pub(super) fault: Vec<Spanned<FaultTable>>,
+    pub(super) fault: Vec<Spanned<RawFaultTable>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -56,8 +56,8 @@ struct LinkLatency {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct SessionTimeouts {
-    idle_timeout: Millis,
-    absolute_timeout: Millis,
+    idle_timeout: DurationMs,
+    absolute_timeout: DurationMs,
 }
 
 /// The `[workload]` table, which describes the simulated users' requests.
@@ -76,7 +76,7 @@ pub(super) struct WorkloadConfig {
     pub(super) consistency: Consistency,
     pub(super) durability: Durability,
     /// The timeout of each request.
-    pub(super) call_timeout: Millis,
+    pub(super) call_timeout: DurationMs,
     pub(super) mix: ActionWeights,
 }
 
@@ -109,7 +109,7 @@ impl Default for LinkLatency {
 
 impl Default for SessionTimeouts {
     fn default() -> Self {
-        Self { idle_timeout: Millis(30 * 60_000), absolute_timeout: Millis(12 * 3_600_000) }
+        Self { idle_timeout: DurationMs(30 * 60_000), absolute_timeout: DurationMs(12 * 3_600_000) }
     }
 }
 
@@ -122,7 +122,7 @@ impl Default for WorkloadConfig {
             roaming_percent: 10,
             consistency: Consistency::LocalOne,
             durability: Durability::Synced,
-            call_timeout: Millis(3_000),
+            call_timeout: DurationMs(3_000),
             mix: ActionWeights {
                 read: 70,
                 set: 15,
@@ -143,43 +143,43 @@ fn level_default() -> Level {
     Level::Full
 }
 
-fn lasts_default() -> Millis {
-    Millis(60_000)
+fn lasts_default() -> DurationMs {
+    DurationMs(60_000)
 }
 
-fn ensure(condition: bool, detail: &str) -> Result<(), DrillError> {
-    if condition { Ok(()) } else { Err(DrillError::without_line(detail)) }
+fn ensure_valid(condition: bool, detail: &str) -> Result<(), DrillError> {
+    if condition { Ok(()) } else { Err(DrillError::for_whole_file(detail)) }
 }
 
 impl DrillFile {
     /// Checks that the regions, durations, timeouts and workload are within their allowed ranges.
     pub(super) fn validate(&self) -> Result<(), DrillError> {
         let names: Vec<&str> = self.region.iter().map(|region| region.name.as_str()).collect();
-        ensure(
+        ensure_valid(
             !names.is_empty(),
             "the drill has no regions; add at least one [[region]] with `name` and `nodes`",
         )?;
-        ensure(names.len() <= 16, "at most 16 regions are allowed")?;
+        ensure_valid(names.len() <= 16, "at most 16 regions are allowed")?;
         for (index, region) in self.region.iter().enumerate() {
             let region_label = format!("region {:?}", region.name);
-            ensure(!region.name.is_empty(), "a region's `name` must not be empty")?;
-            ensure(
+            ensure_valid(!region.name.is_empty(), "a region's `name` must not be empty")?;
+            ensure_valid(
                 !names[..index].contains(&region.name.as_str()),
                 &format!("{region_label} is defined twice"),
             )?;
-            ensure(
+            ensure_valid(
                 (1..=32).contains(&region.nodes),
                 &format!("{region_label}: `nodes` must be from 1 to 32"),
             )?;
         }
-        ensure((1_000..=86_400_000).contains(&self.lasts.0), "`lasts` must be from 1s to 24h")?;
-        ensure(self.converges_within.0 > 0, "`converges_within` must be positive")?;
+        ensure_valid((1_000..=86_400_000).contains(&self.lasts.0), "`lasts` must be from 1s to 24h")?;
+        ensure_valid(self.converges_within.0 > 0, "`converges_within` must be positive")?;
         let replicas = self.replicas_per_region.unwrap_or(1);
-        ensure((1..=16).contains(&replicas), "`replicas_per_region` must be from 1 to 16")?;
+        ensure_valid((1..=16).contains(&replicas), "`replicas_per_region` must be from 1 to 16")?;
         let idle_ms = self.session.idle_timeout.0;
         let absolute_ms = self.session.absolute_timeout.0;
-        ensure(idle_ms >= 1_000, "`session.idle_timeout` must be at least 1s")?;
-        ensure(idle_ms <= absolute_ms, "`session.idle_timeout` must not exceed `absolute_timeout`")?;
+        ensure_valid(idle_ms >= 1_000, "`session.idle_timeout` must be at least 1s")?;
+        ensure_valid(idle_ms <= absolute_ms, "`session.idle_timeout` must not exceed `absolute_timeout`")?;
         self.workload.validate(self.lasts.0)
     }
 
@@ -222,21 +222,21 @@ impl DrillFile {
 
 impl WorkloadConfig {
     fn validate(&self, lasts_ms: u64) -> Result<(), DrillError> {
-        ensure((1..=1_000).contains(&self.clients), "`workload.clients` must be from 1 to 1000")?;
-        ensure((1..=10_000).contains(&self.sessions), "`workload.sessions` must be from 1 to 10000")?;
+        ensure_valid((1..=1_000).contains(&self.clients), "`workload.clients` must be from 1 to 1000")?;
+        ensure_valid((1..=10_000).contains(&self.sessions), "`workload.sessions` must be from 1 to 10000")?;
         let rate = self.calls_per_second;
-        ensure(
+        ensure_valid(
             rate > 0.0 && rate <= 10_000.0,
             "`workload.calls_per_second` must be greater than 0 and at most 10000",
         )?;
         let request_count = rate * lasts_ms as f64 / 1e3;
-        ensure(
+        ensure_valid(
             request_count <= 1e6,
             "`workload.calls_per_second` times `lasts` must not exceed 1,000,000 requests",
         )?;
-        ensure(self.roaming_percent <= 100, "`workload.roaming_percent` must be from 0 to 100")?;
-        ensure(self.call_timeout.0 > 0, "`workload.call_timeout` must be positive")?;
-        ensure(
+        ensure_valid(self.roaming_percent <= 100, "`workload.roaming_percent` must be from 0 to 100")?;
+        ensure_valid(self.call_timeout.0 > 0, "`workload.call_timeout` must be positive")?;
+        ensure_valid(
             self.mix.to_array().iter().any(|share| *share > 0),
             "at least one weight in `workload.mix` must be greater than 0",
         )

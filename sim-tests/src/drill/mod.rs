@@ -10,8 +10,8 @@ mod verdict;
 mod workload;
 
 pub use error::DrillError;
-pub(crate) use probes::is_probe_client;
-pub use verdict::{RequestStats, Verdict};
+pub(crate) use probes::is_logout_probe_client;
+pub use verdict::{DrillVerdict, RequestStats};
 
 use self::file::DrillFile;
 use crate::plan::{Level, PLAN_VERSION, Plan, PlannedFault};
@@ -21,8 +21,8 @@ use crate::plan_validation;
 /// plan per seed.
 #[derive(Debug)]
 pub struct Drill {
-    file: DrillFile,
-    faults: Vec<PlannedFault>,
+    config: DrillFile,
+    planned_faults: Vec<PlannedFault>,
 }
 
 impl Drill {
@@ -31,46 +31,46 @@ impl Drill {
     /// # Errors
     /// Returns a [`DrillError`] with the problem, the allowed values, and the line number if there is one.
     pub fn parse(text: &str) -> Result<Self, DrillError> {
-        let file: DrillFile = toml::from_str(text).map_err(|error| DrillError::from_toml(text, &error))?;
-        file.validate()?;
-        let mut faults = fault::parse_faults(text, &file)?;
-        faults.sort_by_key(|planned| planned.at_ms);
-        let drill = Self { file, faults };
-        plan_validation::validate(&drill.plan(0))
-            .map_err(|error| DrillError::without_line(error.to_string()))?;
+        let config: DrillFile = toml::from_str(text).map_err(|error| DrillError::from_toml(text, &error))?;
+        config.validate()?;
+        let mut planned_faults = fault::parse_faults(text, &config)?;
+        planned_faults.sort_by_key(|planned| planned.at_ms);
+        let drill = Self { config, planned_faults };
+        plan_validation::validate_plan(&drill.plan_for_seed(0))
+            .map_err(|error| DrillError::for_whole_file(error.to_string()))?;
         Ok(drill)
     }
 
     /// Returns the drill's name, as set in its file.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.file.name
+        &self.config.name
     }
 
     /// Returns whether the drill simulates only the core logic or whole nodes.
     #[must_use]
-    pub fn level(&self) -> Level {
-        self.file.level
+    pub fn simulation_level(&self) -> Level {
+        self.config.level
     }
 
     /// Generates the simulation plan for a seed. The seed determines the workload and the randomness of the
     /// run, but the cluster and the faults are the same for every seed.
     #[must_use]
-    pub fn plan(&self, seed: u64) -> Plan {
-        let mut shape = self.file.cluster_shape();
-        let mut operations = workload::generate_workload(seed, &self.file, &mut shape);
-        operations.extend(probes::generate_probes(&self.file, &self.faults, &mut shape));
+    pub fn plan_for_seed(&self, seed: u64) -> Plan {
+        let mut shape = self.config.cluster_shape();
+        let mut operations = workload::generate_workload(seed, &self.config, &mut shape);
+        operations.extend(probes::generate_logout_probes(&self.config, &self.planned_faults, &mut shape));
         operations.sort_by_key(|operation| operation.at_ms);
         Plan {
             version: PLAN_VERSION,
             seed,
-            level: self.file.level,
-            scenario: Some(format!("drill: {}", self.file.name)),
+            level: self.config.level,
+            scenario: Some(format!("drill: {}", self.config.name)),
             shape,
-            chaos_ms: self.file.lasts.0,
-            converge_ms_max: self.file.converges_within.0,
+            chaos_ms: self.config.lasts.0,
+            converge_ms_max: self.config.converges_within.0,
             operations,
-            faults: self.faults.clone(),
+            faults: self.planned_faults.clone(),
         }
     }
 }

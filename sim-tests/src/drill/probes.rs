@@ -8,32 +8,32 @@ use crate::plan::{Action, ClusterShape, IdChoice, PlannedFault, PlannedOperation
 
 /// The maximum number of faults during which logout propagation is measured. Each measurement adds many
 /// requests, so this limit bounds the size of a plan.
-const PROBED_FAULTS_MAX: usize = 16;
+const FAULTS_WITH_LOGOUT_PROBES_MAX: usize = 16;
 /// How long before its logout a test session is created, so that it has time to replicate to every region.
-const CREATION_LEAD_MS: u64 = 2_000;
+const SESSION_AGE_AT_LOGOUT_MS: u64 = 2_000;
 /// How long after the start of a fault the test session is logged out.
-const LOGOUT_DELAY_MS: u64 = 100;
+const LOGOUT_DELAY_AFTER_FAULT_START_MS: u64 = 100;
 /// How long clients keep trying the logged-out session after the fault ends. If there is no fault, this time
 /// counts from the logout.
-const PROBE_TAIL_MS: u64 = 10_000;
+const PROBING_AFTER_FAULT_END_MS: u64 = 10_000;
 /// The delay between a logout and the first request that tries the session again. The interval between such
 /// requests then doubles until it reaches `STEADY_PROBE_INTERVAL_MS`.
-const FIRST_INTERVAL_MS: u64 = 20;
-const STEADY_INTERVAL_MS: u64 = 250;
+const FIRST_PROBE_DELAY_MS: u64 = 20;
+const STEADY_PROBE_INTERVAL_MS: u64 = 250;
 /// The approximate maximum number of requests that each region sends with one logged-out session. During a
 /// long fault, the requests are spaced further apart to stay within this limit.
-const PROBES_MAX: u64 = 200;
+const PROBES_PER_SESSION_AND_REGION_MAX: u64 = 200;
 
 /// Returns whether `client` is dedicated to testing if logged-out sessions are still accepted. There is one
 /// such client per region, numbered after the workload's clients.
-pub(crate) fn is_probe_client(shape: &ClusterShape, client: u16) -> bool {
+pub(crate) fn is_logout_probe_client(shape: &ClusterShape, client: u16) -> bool {
     usize::from(client) + shape.regions.len() >= usize::from(shape.clients)
 }
 
 /// Plans the requests that measure logout propagation. At the start of the run and of each fault, every
 /// region logs out a test session, and all regions then keep trying that session. Adds the required clients
 /// and sessions to `shape`.
-pub(super) fn generate_probes(
+pub(super) fn generate_logout_probes(
     file: &DrillFile,
     faults: &[PlannedFault],
     shape: &mut ClusterShape,
@@ -41,13 +41,14 @@ pub(super) fn generate_probes(
     // Probes have their own clients, because a client sends one request at a time and users must not wait for them.
     let clients = shape.clients..shape.clients + shape.regions.len() as u16;
     shape.clients = clients.end;
-    let lead_ms = CREATION_LEAD_MS.min(shape.idle_timeout_ms / 2);
-    let faults = faults.iter().take(PROBED_FAULTS_MAX);
-    let windows = faults.map(|fault| (fault.at_ms + LOGOUT_DELAY_MS, fault.lasts_ms));
+    let lead_ms = SESSION_AGE_AT_LOGOUT_MS.min(shape.idle_timeout_ms / 2);
+    let faults = faults.iter().take(FAULTS_WITH_LOGOUT_PROBES_MAX);
+    let windows = faults.map(|fault| (fault.at_ms + LOGOUT_DELAY_AFTER_FAULT_START_MS, fault.lasts_ms));
 
     let mut operations = Vec::new();
     for (logout_ms, fault_ms) in [(lead_ms, 0)].into_iter().chain(windows) {
-        let probes = probe_schedule(logout_ms, fault_ms + PROBE_TAIL_MS, shape.idle_timeout_ms);
+        let probes =
+            logout_probe_schedule(logout_ms, fault_ms + PROBING_AFTER_FAULT_END_MS, shape.idle_timeout_ms);
         for logout_client in clients.clone() {
             let session = SessionId(shape.sessions);
             shape.sessions += 1;
@@ -81,11 +82,11 @@ pub(super) fn generate_probes(
 
 /// Returns the times and actions of the requests with which each region tries a session after its logout.
 /// Most are reads. Some extend the idle timeout, as a thief would to keep the session from expiring.
-fn probe_schedule(logout_ms: u64, duration_ms: u64, idle_timeout_ms: u64) -> Vec<(u64, Action)> {
-    let interval_ms_max = STEADY_INTERVAL_MS.max(duration_ms / PROBES_MAX);
+fn logout_probe_schedule(logout_ms: u64, duration_ms: u64, idle_timeout_ms: u64) -> Vec<(u64, Action)> {
+    let interval_ms_max = STEADY_PROBE_INTERVAL_MS.max(duration_ms / PROBES_PER_SESSION_AND_REGION_MAX);
     let mut probes = Vec::new();
     let mut last_touch_ms = 0;
-    let mut since_logout_ms = FIRST_INTERVAL_MS;
+    let mut since_logout_ms = FIRST_PROBE_DELAY_MS;
     while since_logout_ms < duration_ms {
         let is_touch_due = since_logout_ms - last_touch_ms >= idle_timeout_ms / 4;
         if is_touch_due {

@@ -17,19 +17,19 @@ fn parse_error(extra_toml: &str) -> String {
 #[test]
 fn example_drill_generates_deterministic_plans() {
     let drill = Drill::parse(EXAMPLE_DRILL).unwrap();
-    let plan = drill.plan(1);
-    assert_eq!(drill.level(), Level::Full);
+    let plan = drill.plan_for_seed(1);
+    assert_eq!(drill.simulation_level(), Level::Full);
     assert!(plan.fault_classes().any(|class| class == FaultClass::RegionCut));
     assert!(plan.operations.len() > 50);
-    assert_eq!(plan, drill.plan(1));
-    assert_ne!(plan.operations, drill.plan(2).operations);
+    assert_eq!(plan, drill.plan_for_seed(1));
+    assert_ne!(plan.operations, drill.plan_for_seed(2).operations);
 }
 
 #[test]
 fn omitted_settings_use_defaults() {
     let drill = Drill::parse(REGIONS_TOML).unwrap();
-    let plan = drill.plan(0);
-    assert_eq!((plan.chaos_ms, plan.shape.node_count(), plan.faults.len()), (60_000, 3, 0));
+    let plan = drill.plan_for_seed(0);
+    assert_eq!((plan.chaos_ms, plan.shape.initial_node_count(), plan.faults.len()), (60_000, 3, 0));
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn parses_every_fault_kind() {
             "level = \"{level}\"\n{REGIONS_TOML}[[fault]]\nat = \"5s\"\nfor = \"3s\"\nkind = \"{kind}\"\n{fields}\n"
         );
         let drill = Drill::parse(&text).unwrap_or_else(|error| panic!("{kind}: {error}"));
-        let plan = drill.plan(0);
+        let plan = drill.plan_for_seed(0);
         assert_eq!(plan.fault_classes().collect::<Vec<_>>(), [*class]);
         assert_eq!(serde_json::to_value(class).unwrap(), kind, "one name in plans and in drills");
         if let Fault::ClockStep { by_ms, .. } = plan.faults[0].fault {
@@ -130,25 +130,25 @@ fn outcome_with(violation: Option<Violation>, timeline: Vec<(u64, RunEvent)>) ->
         has_deferred_writes: false,
         trace_hash: 0,
         event_count: 0,
-        simulated_us: 60_000_000,
-        counts: RequestCounts::default(),
-        redis: Default::default(),
-        faults_started: 1,
-        faults: [(FaultClass::RegionCut, true)].into(),
+        simulated_duration_us: 60_000_000,
+        request_counts: RequestCounts::default(),
+        redis_counts: Default::default(),
+        started_fault_count: 1,
+        fault_coverage: [(FaultClass::RegionCut, true)].into(),
         timeline,
     }
 }
 
 #[test]
 fn verdict_counts_requests_by_region_and_fault_state() {
-    let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan(1);
+    let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(1);
     let node = crate::plan::NodeId(0);
     let class = FaultClass::RegionCut;
     let operation = plan.operations.iter().position(|it| it.client == 0).unwrap();
     let region = ClusterNames::new(&plan.shape).region_name(0_usize);
     let timeline = vec![
         (0, RunEvent::PhaseStarted(Phase::Chaos)),
-        (1_000, RunEvent::FaultStarted { fault: 0, class }),
+        (1_000, RunEvent::FaultStarted { fault_index: 0, class }),
         (2_000, RunEvent::RequestSent { operation, is_retry: false, presented_id: IdVersion::Original }),
         (
             9_000,
@@ -158,11 +158,14 @@ fn verdict_counts_requests_by_region_and_fault_state() {
                 result: RequestResult::Acknowledged { node },
             },
         ),
-        (9_000, RunEvent::FaultEnded { fault: 0, class }),
+        (9_000, RunEvent::FaultEnded { fault_index: 0, class }),
         (9_500, RunEvent::RequestSent { operation, is_retry: true, presented_id: IdVersion::Original }),
-        (9_900, RunEvent::RequestCompleted { operation, is_retry: true, result: RequestResult::Unknown }),
+        (
+            9_900,
+            RunEvent::RequestCompleted { operation, is_retry: true, result: RequestResult::OutcomeUnknown },
+        ),
     ];
-    let mut verdict = Verdict::default();
+    let mut verdict = DrillVerdict::default();
     verdict.record_run(&plan, &outcome_with(None, timeline));
     let text = verdict.summary_lines(&plan).join("\n");
     assert!(text.contains("PASSED") && text.contains("1 acknowledged write"), "{text}");
@@ -181,10 +184,10 @@ fn verdict_counts_requests_by_region_and_fault_state() {
 
 #[test]
 fn verdict_reports_violation_with_its_seed() {
-    let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan(7);
+    let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(7);
     let violation =
         Violation { invariant: "I6", at_us: 1_500_000, detail: "session 3 is live again".to_owned() };
-    let mut verdict = Verdict::default();
+    let mut verdict = DrillVerdict::default();
     verdict.record_run(&plan, &outcome_with(Some(violation), Vec::new()));
     let text = verdict.summary_lines(&plan).join("\n");
     assert!(text.contains("FAILED") && text.contains("seed 7: I6 violated"), "{text}");
@@ -193,8 +196,8 @@ fn verdict_reports_violation_with_its_seed() {
 
 #[test]
 fn verdict_reports_runs_that_ended_early() {
-    let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan(7);
-    let mut verdict = Verdict::default();
+    let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(7);
+    let mut verdict = DrillVerdict::default();
     verdict.record_run(&plan, &outcome_with(None, Vec::new()));
     assert!(!verdict.summary_lines(&plan).join("\n").contains("ended early"));
     verdict.record_run(&plan, &RunOutcome { has_deferred_writes: true, ..outcome_with(None, Vec::new()) });
@@ -207,8 +210,8 @@ fn verdict_reports_runs_that_ended_early() {
 
 #[test]
 fn verdict_is_inconclusive_without_writes_and_fails_on_panic() {
-    let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan(7);
-    let mut verdict = Verdict::default();
+    let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(7);
+    let mut verdict = DrillVerdict::default();
     verdict.record_run(&plan, &outcome_with(None, Vec::new()));
     assert!(verdict.summary_lines(&plan).join("\n").contains("INCONCLUSIVE"));
     verdict.record_unfinished_run(9, &RunError("the product panicked".to_owned()));
@@ -228,8 +231,8 @@ fn the_exposure_window_is_as_long_as_the_partition() {
     let exposure = |fault: &str| {
         let plan = Drill::parse(&format!("level = \"core\"\nlasts = \"40s\"\n{REGIONS_TOML}{fault}"))
             .unwrap()
-            .plan(1);
-        let mut verdict = Verdict::default();
+            .plan_for_seed(1);
+        let mut verdict = DrillVerdict::default();
         verdict.record_run(&plan, &crate::run(&plan, true).unwrap());
         assert_eq!(verdict.first_failed_seed(), None);
         let lines = verdict.summary_lines(&plan);

@@ -6,17 +6,17 @@ use super::file::{DrillFile, WorkloadConfig};
 use crate::plan::{Action, ClusterShape, IdChoice, PlannedOperation, SessionId, TokenChoice};
 
 /// Every user's first session is created within this many milliseconds of the start of the workload.
-const CREATION_WINDOW_MS: u64 = 2_000;
+const SESSION_CREATION_WINDOW_MS: u64 = 2_000;
 /// How long a simulated user waits before using a new session. A user also waits this long after a logout
 /// before creating the next session.
 const USER_PAUSE_MS: u64 = 500;
 
 /// A simulated user and that user's current session.
-struct User {
-    client: u16,
-    session: SessionId,
+struct SimulatedUser {
+    usual_client: u16,
+    current_session: SessionId,
     /// The earliest time at which the user sends a request with the current session.
-    usable_from_ms: u64,
+    session_usable_from_ms: u64,
 }
 
 /// Generates the requests of all simulated users. A user who logs out gets a new session. Increments
@@ -32,8 +32,8 @@ pub(super) fn generate_workload(
         shape,
         operations: Vec::new(),
     };
-    let creation_window_ms = CREATION_WINDOW_MS.min(file.lasts.0 / 4);
-    let mut users: Vec<User> =
+    let creation_window_ms = SESSION_CREATION_WINDOW_MS.min(file.lasts.0 / 4);
+    let mut users: Vec<SimulatedUser> =
         (0..file.workload.sessions).map(|user| generator.create_user(user, creation_window_ms)).collect();
     let calls = (file.workload.calls_per_second * file.lasts.0 as f64 / 1e3) as u64;
     let mut times: Vec<u64> = (0..calls).map(|_| generator.rng.random_range(0..file.lasts.0)).collect();
@@ -53,29 +53,29 @@ struct WorkloadGenerator<'a> {
 }
 
 impl WorkloadGenerator<'_> {
-    fn create_user(&mut self, user_index: u32, creation_window_ms: u64) -> User {
+    fn create_user(&mut self, user_index: u32, creation_window_ms: u64) -> SimulatedUser {
         let client = (user_index % u32::from(self.config.clients)) as u16;
         let at_ms = self.rng.random_range(0..creation_window_ms.max(1));
         self.create_session(client, at_ms)
     }
 
-    fn create_session(&mut self, client: u16, at_ms: u64) -> User {
-        let session = SessionId(self.shape.sessions);
+    fn create_session(&mut self, usual_client: u16, at_ms: u64) -> SimulatedUser {
+        let current_session = SessionId(self.shape.sessions);
         self.shape.sessions += 1;
-        self.add_operation(at_ms, client, session, Action::Create);
-        User { client, session, usable_from_ms: at_ms + USER_PAUSE_MS }
+        self.add_operation(at_ms, usual_client, current_session, Action::Create);
+        SimulatedUser { usual_client, current_session, session_usable_from_ms: at_ms + USER_PAUSE_MS }
     }
 
-    fn add_user_request(&mut self, at_ms: u64, user: &mut User, lasts_ms: u64) {
-        if at_ms < user.usable_from_ms {
+    fn add_user_request(&mut self, at_ms: u64, user: &mut SimulatedUser, lasts_ms: u64) {
+        if at_ms < user.session_usable_from_ms {
             return;
         }
-        let action = self.pick_action();
+        let action = self.pick_weighted_action();
         let roams = self.rng.random_range(0..100) < self.config.roaming_percent;
-        let client = if roams { self.rng.random_range(0..self.config.clients) } else { user.client };
-        self.add_operation(at_ms, client, user.session, action);
+        let client = if roams { self.rng.random_range(0..self.config.clients) } else { user.usual_client };
+        self.add_operation(at_ms, client, user.current_session, action);
         if action == Action::Revoke && at_ms + USER_PAUSE_MS < lasts_ms {
-            *user = self.create_session(user.client, at_ms + USER_PAUSE_MS);
+            *user = self.create_session(user.usual_client, at_ms + USER_PAUSE_MS);
         }
     }
 
@@ -95,7 +95,7 @@ impl WorkloadGenerator<'_> {
         });
     }
 
-    fn pick_action(&mut self) -> Action {
+    fn pick_weighted_action(&mut self) -> Action {
         let weights = self.config.mix.to_array();
         let mut remaining =
             self.rng.random_range(0..weights.iter().map(|weight| u64::from(*weight)).sum::<u64>());

@@ -19,8 +19,8 @@ pub(crate) struct HostClock {
 struct ClockSkew {
     offset_ms: i64,
     drift_ppm: i32,
-    drift_started_ms: u64,
-    was_read: bool,
+    drift_started_at_ms: u64,
+    was_read_since_change: bool,
 }
 
 impl HostClock {
@@ -31,10 +31,10 @@ impl HostClock {
     }
 
     /// Moves the wall clock by `by_ms` milliseconds. A negative value moves it backward.
-    pub(crate) fn step(&self, by_ms: i64) {
+    pub(crate) fn shift_wall_clock(&self, by_ms: i64) {
         let mut skew = self.skew.lock();
         skew.offset_ms += by_ms;
-        skew.was_read = false;
+        skew.was_read_since_change = false;
     }
 
     /// Sets the wall clock's drift rate, in parts per million. The offset from earlier drift is kept.
@@ -42,7 +42,7 @@ impl HostClock {
         let now_ms = self.elapsed_ms();
         let mut skew = self.skew.lock();
         skew.offset_ms = skew.offset_at_ms(now_ms);
-        (skew.drift_ppm, skew.drift_started_ms, skew.was_read) = (ppm, now_ms, false);
+        (skew.drift_ppm, skew.drift_started_at_ms, skew.was_read_since_change) = (ppm, now_ms, false);
     }
 
     /// Sets the offset from true time and stops any drift.
@@ -56,8 +56,8 @@ impl HostClock {
     }
 
     /// Returns whether the wall clock was read since it was last changed.
-    pub(crate) fn was_read(&self) -> bool {
-        self.skew.lock().was_read
+    pub(crate) fn was_read_since_change(&self) -> bool {
+        self.skew.lock().was_read_since_change
     }
 
     fn elapsed_ms(&self) -> u64 {
@@ -67,7 +67,7 @@ impl HostClock {
 
 impl ClockSkew {
     fn offset_at_ms(&self, now_ms: u64) -> i64 {
-        let drifted_ms = i64::try_from(now_ms.saturating_sub(self.drift_started_ms)).unwrap_or(i64::MAX);
+        let drifted_ms = i64::try_from(now_ms.saturating_sub(self.drift_started_at_ms)).unwrap_or(i64::MAX);
         self.offset_ms + drifted_ms.saturating_mul(self.drift_ppm.into()) / 1_000_000
     }
 }
@@ -76,7 +76,7 @@ impl Clock for HostClock {
     fn wall_ms(&self) -> u64 {
         let now_ms = self.elapsed_ms();
         let mut skew = self.skew.lock();
-        skew.was_read = true;
+        skew.was_read_since_change = true;
         (START_UNIX_MS + now_ms).saturating_add_signed(skew.offset_at_ms(now_ms))
     }
 

@@ -11,39 +11,39 @@ use sojourn_node::store::{Batch, Entry, Store, StoreError, Tree};
 use crate::plan::LatencyRange;
 
 /// The latency model of a simulated disk.
-pub(crate) struct DiskLatency {
+pub(crate) struct DiskLatencyModel {
     base_latency: LatencyRange,
     rng: Mutex<StdRng>,
     extra_latency_ms: AtomicU64,
-    delayed_operations: AtomicU64,
+    delayed_operation_count: AtomicU64,
 }
 
-impl DiskLatency {
+impl DiskLatencyModel {
     pub(crate) fn new(base_latency: LatencyRange, seed: u64) -> Arc<Self> {
         let rng = Mutex::new(StdRng::seed_from_u64(seed));
         Arc::new(Self {
             base_latency,
             rng,
             extra_latency_ms: AtomicU64::new(0),
-            delayed_operations: AtomicU64::new(0),
+            delayed_operation_count: AtomicU64::new(0),
         })
     }
 
     /// Adds `extra_ms` milliseconds to every later disk operation.
     pub(crate) fn set_extra_latency_ms(&self, extra_ms: u64) {
         self.extra_latency_ms.store(extra_ms, Ordering::Relaxed);
-        self.delayed_operations.store(0, Ordering::Relaxed);
+        self.delayed_operation_count.store(0, Ordering::Relaxed);
     }
 
     /// Returns the number of operations that were delayed since the extra latency was set.
-    pub(crate) fn delayed_operations(&self) -> u64 {
-        self.delayed_operations.load(Ordering::Relaxed)
+    pub(crate) fn delayed_operation_count(&self) -> u64 {
+        self.delayed_operation_count.load(Ordering::Relaxed)
     }
 
     pub(super) fn sample_latency(&self) -> Duration {
         let extra_ms = self.extra_latency_ms.load(Ordering::Relaxed);
         if extra_ms > 0 {
-            self.delayed_operations.fetch_add(1, Ordering::Relaxed);
+            self.delayed_operation_count.fetch_add(1, Ordering::Relaxed);
         }
         let LatencyRange { us_min, us_max } = self.base_latency;
         let base_us = self.rng.lock().random_range(us_min..=us_max.max(us_min));
@@ -58,7 +58,7 @@ pub(crate) struct ErrorCountingStore<S> {
 }
 
 impl<S> ErrorCountingStore<S> {
-    fn count_error<T>(&self, outcome: Result<T, StoreError>) -> Result<T, StoreError> {
+    fn count_if_error<T>(&self, outcome: Result<T, StoreError>) -> Result<T, StoreError> {
         if outcome.is_err() {
             self.error_count.fetch_add(1, Ordering::Relaxed);
         }
@@ -68,27 +68,27 @@ impl<S> ErrorCountingStore<S> {
 
 impl<S: Store> Store for ErrorCountingStore<S> {
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.count_error(self.inner.get(tree, key))
+        self.count_if_error(self.inner.get(tree, key))
     }
 
     fn apply(&self, batch: Batch) -> Result<(), StoreError> {
-        self.count_error(self.inner.apply(batch))
+        self.count_if_error(self.inner.apply(batch))
     }
 
     fn scan(&self, tree: Tree, from: &[u8], to: &[u8], items_max: usize) -> Result<Vec<Entry>, StoreError> {
-        self.count_error(self.inner.scan(tree, from, to, items_max))
+        self.count_if_error(self.inner.scan(tree, from, to, items_max))
     }
 
     fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError> {
-        self.count_error(self.inner.last_before(tree, to))
+        self.count_if_error(self.inner.last_before(tree, to))
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.count_error(self.inner.sync())
+        self.count_if_error(self.inner.sync())
     }
 
     fn sync_log(&self) -> Result<(), StoreError> {
-        self.count_error(self.inner.sync_log())
+        self.count_if_error(self.inner.sync_log())
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {

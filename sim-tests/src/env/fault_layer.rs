@@ -28,7 +28,7 @@ pub(crate) enum LinkEffect {
     /// fault.
     Drop,
     /// Messages are held back until the fault ends.
-    Hold,
+    HoldBack,
     /// Messages have extra latency. The `turmoil` network simulator adds the latency, and this layer only
     /// tracks the fault.
     Delay,
@@ -45,22 +45,22 @@ const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(200);
 pub(crate) struct NetworkFaultLayer {
     recorder: SharedRecorder,
     state: Arc<Mutex<FaultLayerState>>,
-    fault_ended: Arc<watch::Sender<()>>,
+    fault_ended_sender: Arc<watch::Sender<()>>,
 }
 
 struct FaultLayerState {
-    hosts: BTreeMap<IpAddr, HostId>,
+    host_ids_by_address: BTreeMap<IpAddr, HostId>,
     /// For each link between two hosts, the effect of each active fault. The inner key is the fault's index
     /// in the plan.
-    effects: BTreeMap<DirectedLink, BTreeMap<usize, LinkEffect>>,
+    fault_effects_by_link: BTreeMap<DirectedLink, BTreeMap<usize, LinkEffect>>,
     /// The active packet loss fault: its index, and its loss rate in parts per thousand.
-    packet_loss: Option<(usize, u16)>,
-    observed_faults: BTreeSet<usize>,
+    packet_loss_fault: Option<(usize, u16)>,
+    effective_fault_indexes: BTreeSet<usize>,
     connections: BTreeMap<u64, Arc<ConnectionEnd>>,
-    connections_opened: u64,
+    opened_connection_count: u64,
     rng: StdRng,
     /// The new port of each host whose address a fault has changed, by host name.
-    moved_ports: BTreeMap<String, u16>,
+    changed_ports_by_host: BTreeMap<String, u16>,
 }
 
 /// One host's end of a TCP connection.
@@ -75,44 +75,48 @@ pub(super) struct ConnectionEnd {
 impl NetworkFaultLayer {
     pub(crate) fn new(recorder: SharedRecorder, seed: u64) -> Self {
         let state = FaultLayerState {
-            hosts: BTreeMap::new(),
-            effects: BTreeMap::new(),
-            packet_loss: None,
-            observed_faults: BTreeSet::new(),
+            host_ids_by_address: BTreeMap::new(),
+            fault_effects_by_link: BTreeMap::new(),
+            packet_loss_fault: None,
+            effective_fault_indexes: BTreeSet::new(),
             connections: BTreeMap::new(),
-            connections_opened: 0,
+            opened_connection_count: 0,
             rng: StdRng::seed_from_u64(seed),
-            moved_ports: BTreeMap::new(),
+            changed_ports_by_host: BTreeMap::new(),
         };
-        Self { recorder, state: Arc::new(Mutex::new(state)), fault_ended: Arc::new(watch::Sender::new(())) }
+        Self {
+            recorder,
+            state: Arc::new(Mutex::new(state)),
+            fault_ended_sender: Arc::new(watch::Sender::new(())),
+        }
     }
 
     pub(crate) fn add_host(&self, address: IpAddr) -> HostId {
         let mut state = self.state.lock();
-        let id = HostId(u16::try_from(state.hosts.len()).unwrap_or(u16::MAX));
-        state.hosts.insert(address, id);
+        let id = HostId(u16::try_from(state.host_ids_by_address.len()).unwrap_or(u16::MAX));
+        state.host_ids_by_address.insert(address, id);
         id
     }
 
     /// Makes the host called `name` listen on `port`, beginning with its next start.
-    pub(crate) fn move_host(&self, name: &str, port: u16) {
-        self.state.lock().moved_ports.insert(name.to_owned(), port);
+    pub(crate) fn change_host_port(&self, name: &str, port: u16) {
+        self.state.lock().changed_ports_by_host.insert(name.to_owned(), port);
     }
 
     /// Returns `authority` (`host:port`) with the host's current port, which a fault may have changed.
-    pub(crate) fn resolve_address(&self, authority: &str) -> String {
+    pub(crate) fn current_address(&self, authority: &str) -> String {
         let moved = authority.rsplit_once(':').and_then(|(host, _)| {
-            let port = self.state.lock().moved_ports.get(host).copied()?;
+            let port = self.state.lock().changed_ports_by_host.get(host).copied()?;
             Some(format!("{host}:{port}"))
         });
         moved.unwrap_or_else(|| authority.to_owned())
     }
 
     /// Applies `effect` to `links` until the fault with index `fault` is cleared.
-    pub(crate) fn add_effect(&self, fault: usize, links: &[DirectedLink], effect: LinkEffect) {
+    pub(crate) fn add_link_effect(&self, fault: usize, links: &[DirectedLink], effect: LinkEffect) {
         let mut state = self.state.lock();
         for link in links {
-            state.effects.entry(*link).or_default().insert(fault, effect);
+            state.fault_effects_by_link.entry(*link).or_default().insert(fault, effect);
         }
     }
 
@@ -120,34 +124,40 @@ impl NetworkFaultLayer {
     pub(crate) fn clear_fault(&self, fault: usize) {
         {
             let mut state = self.state.lock();
-            state.effects.retain(|_, effects| {
+            state.fault_effects_by_link.retain(|_, effects| {
                 effects.remove(&fault);
                 !effects.is_empty()
             });
-            state.packet_loss = state.packet_loss.filter(|(index, _)| *index != fault);
+            state.packet_loss_fault = state.packet_loss_fault.filter(|(index, _)| *index != fault);
         }
-        self.wake_all();
+        self.wake_blocked_tasks();
     }
 
     /// Starts packet loss on all links. `permille` is the loss rate in parts per thousand, and `fault` is the
     /// fault's index in the plan.
     pub(crate) fn set_packet_loss(&self, fault: usize, permille: u16) {
-        self.state.lock().packet_loss = Some((fault, permille));
+        self.state.lock().packet_loss_fault = Some((fault, permille));
     }
 
     /// Returns the links that currently drop all messages.
-    pub(crate) fn dropping_links(&self) -> BTreeSet<DirectedLink> {
+    pub(crate) fn links_dropping_messages(&self) -> BTreeSet<DirectedLink> {
         let state = self.state.lock();
         let drops = |effects: &BTreeMap<usize, LinkEffect>| {
             effects.values().any(|effect| *effect == LinkEffect::Drop)
         };
-        state.effects.iter().filter(|(_, effects)| drops(effects)).map(|(link, _)| *link).collect()
+        state
+            .fault_effects_by_link
+            .iter()
+            .filter(|(_, effects)| drops(effects))
+            .map(|(link, _)| *link)
+            .collect()
     }
 
     /// Returns whether any fault affects messages to or from `host`.
-    pub(crate) fn is_affected(&self, host: HostId) -> bool {
+    pub(crate) fn is_host_affected_by_fault(&self, host: HostId) -> bool {
         let state = self.state.lock();
-        state.packet_loss.is_some() || state.effects.keys().any(|(from, to)| *from == host || *to == host)
+        state.packet_loss_fault.is_some()
+            || state.fault_effects_by_link.keys().any(|(from, to)| *from == host || *to == host)
     }
 
     /// Resets all connections between two hosts. Returns whether there were any.
@@ -159,23 +169,25 @@ impl NetworkFaultLayer {
         let hit: Vec<_> = connections.iter().filter(between).collect();
         hit.iter().for_each(|connection| {
             connection.is_reset.store(true, Ordering::Relaxed);
-            connection.wake();
+            connection.wake_waiting_tasks();
         });
         !hit.is_empty()
     }
 
     /// Returns the indexes of the faults that have affected a message since the previous call.
-    pub(crate) fn take_observed_faults(&self) -> BTreeSet<usize> {
-        std::mem::take(&mut self.state.lock().observed_faults)
+    pub(crate) fn take_effective_fault_indexes(&self) -> BTreeSet<usize> {
+        std::mem::take(&mut self.state.lock().effective_fault_indexes)
     }
 
     pub(super) fn register_connection(&self, local: SocketAddr, peer: SocketAddr) -> Arc<ConnectionEnd> {
         let mut state = self.state.lock();
-        let host = |address: SocketAddr| state.hosts.get(&address.ip()).copied().unwrap_or(HostId(u16::MAX));
+        let host = |address: SocketAddr| {
+            state.host_ids_by_address.get(&address.ip()).copied().unwrap_or(HostId(u16::MAX))
+        };
         let local_host = host(local);
         let peer_host = host(peer);
-        state.connections_opened += 1;
-        let id = state.connections_opened;
+        state.opened_connection_count += 1;
+        let id = state.opened_connection_count;
         let connection = ConnectionEnd {
             id,
             local_host,
@@ -186,7 +198,7 @@ impl NetworkFaultLayer {
         let connection = Arc::new(connection);
         state.connections.insert(id, connection.clone());
         drop(state);
-        self.recorder.trace(&("open", local_host, peer_host, id));
+        self.recorder.add_to_trace_hash(&("open", local_host, peer_host, id));
         connection
     }
 
@@ -197,59 +209,67 @@ impl NetworkFaultLayer {
     /// Waits until no fault holds back messages between two hosts in either direction. This simulates a TCP
     /// handshake, which needs both directions.
     pub(super) async fn wait_until_unblocked(&self, local: IpAddr, peer: IpAddr) {
-        let mut changes = self.fault_ended.subscribe();
+        let mut changes = self.fault_ended_sender.subscribe();
         let link = {
             let state = self.state.lock();
-            let host = |address| state.hosts.get(&address).copied().unwrap_or(HostId(u16::MAX));
+            let host = |address| state.host_ids_by_address.get(&address).copied().unwrap_or(HostId(u16::MAX));
             (host(local), host(peer))
         };
         loop {
-            self.mark_faults_observed(link);
-            let is_blocked = self.is_blocked(link) || self.is_blocked((link.1, link.0));
+            self.mark_link_faults_effective(link);
+            let is_blocked =
+                self.is_holding_back_messages(link) || self.is_holding_back_messages((link.1, link.0));
             if !is_blocked || changes.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    pub(super) fn on_write(&self, connection: &ConnectionEnd, bytes: usize) {
-        self.recorder.trace(&("write", connection.id, bytes));
-        self.mark_faults_observed((connection.local_host, connection.peer_host));
+    pub(super) fn record_write(&self, connection: &ConnectionEnd, bytes: usize) {
+        self.recorder.add_to_trace_hash(&("write", connection.id, bytes));
+        self.mark_link_faults_effective((connection.local_host, connection.peer_host));
     }
 
     /// Adds a read of `bytes` bytes to the run's trace hash. Returns a retransmission delay if the data is
     /// randomly chosen for packet loss.
-    pub(super) fn on_read(&self, connection: &ConnectionEnd, bytes: usize) -> Option<Duration> {
-        self.recorder.trace(&("read", connection.id, bytes));
+    pub(super) fn record_read_and_sample_loss(
+        &self,
+        connection: &ConnectionEnd,
+        bytes: usize,
+    ) -> Option<Duration> {
+        self.recorder.add_to_trace_hash(&("read", connection.id, bytes));
         let mut state = self.state.lock();
-        let (fault, permille) = state.packet_loss?;
+        let (fault, permille) = state.packet_loss_fault?;
         if state.rng.random_range(0..1_000) >= permille {
             return None;
         }
-        state.observed_faults.insert(fault);
+        state.effective_fault_indexes.insert(fault);
         Some(RETRANSMIT_TIMEOUT)
     }
 
-    pub(super) fn is_blocked(&self, link: DirectedLink) -> bool {
+    pub(super) fn is_holding_back_messages(&self, link: DirectedLink) -> bool {
         let state = self.state.lock();
         state
-            .effects
+            .fault_effects_by_link
             .get(&link)
-            .is_some_and(|effects| effects.values().any(|effect| *effect == LinkEffect::Hold))
+            .is_some_and(|effects| effects.values().any(|effect| *effect == LinkEffect::HoldBack))
     }
 
     /// Records that every fault on `link` has had an effect. Called when a message uses the link.
-    fn mark_faults_observed(&self, link: DirectedLink) {
+    fn mark_link_faults_effective(&self, link: DirectedLink) {
         let mut state = self.state.lock();
-        let faults: Vec<usize> =
-            state.effects.get(&link).map(|effects| effects.keys().copied().collect()).unwrap_or_default();
-        state.observed_faults.extend(faults);
+        let faults: Vec<usize> = state
+            .fault_effects_by_link
+            .get(&link)
+            .map(|effects| effects.keys().copied().collect())
+            .unwrap_or_default();
+        state.effective_fault_indexes.extend(faults);
     }
 
-    fn wake_all(&self) {
+    fn wake_blocked_tasks(&self) {
         let connections: Vec<_> = self.state.lock().connections.values().cloned().collect();
-        connections.iter().for_each(|connection| connection.wake());
-        self.fault_ended.send_replace(());
+        connections.iter().for_each(|connection| connection.wake_waiting_tasks());
+        self.fault_ended_sender.send_replace(());
     }
 }
 
@@ -266,7 +286,7 @@ impl ConnectionEnd {
         }
     }
 
-    fn wake(&self) {
+    fn wake_waiting_tasks(&self) {
         self.wakers.lock().drain(..).for_each(Waker::wake);
     }
 }

@@ -11,9 +11,9 @@ mod spawn;
 mod stream;
 
 pub(crate) use clock::HostClock;
-pub(crate) use disk::{DiskLatency, ErrorCountingStore};
+pub(crate) use disk::{DiskLatencyModel, ErrorCountingStore};
 pub(crate) use fault_layer::{DirectedLink, HostId, LinkEffect, NetworkFaultLayer};
-pub(crate) use freeze::Freezer;
+pub(crate) use freeze::HostFreezer;
 pub(crate) use network::SimNetwork;
-pub(crate) use spawn::{Freezable, SimSpawn};
+pub(crate) use spawn::{FreezableFuture, SimTaskSpawner};
 pub(crate) use stream::SimStream;

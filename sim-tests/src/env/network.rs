@@ -3,7 +3,7 @@
 use std::io;
 
 use async_trait::async_trait;
-use sojourn_node::env::{Connection, Endpoints, Listener, Network};
+use sojourn_node::env::{Connection, ConnectionAddresses, Listener, Network};
 use turmoil::net::{TcpListener, TcpStream};
 
 use super::fault_layer::NetworkFaultLayer;
@@ -14,10 +14,10 @@ use super::stream::SimStream;
 pub(crate) struct SimNetwork {
     pub(crate) fault_layer: NetworkFaultLayer,
     /// The name of the local host.
-    pub(crate) host: String,
+    pub(crate) local_host_name: String,
     /// Whether to dial a host's new port after a fault has changed it. This simulates a client that uses
     /// service discovery.
-    pub(crate) follows_moves: bool,
+    pub(crate) follows_address_changes: bool,
 }
 
 struct SimListener {
@@ -29,10 +29,10 @@ impl SimNetwork {
     pub(crate) async fn dial(&self, authority: &str) -> io::Result<SimStream> {
         let peer = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
         self.fault_layer
-            .wait_until_unblocked(turmoil::lookup(self.host.as_str()), turmoil::lookup(peer))
+            .wait_until_unblocked(turmoil::lookup(self.local_host_name.as_str()), turmoil::lookup(peer))
             .await;
-        let authority = if self.follows_moves {
-            self.fault_layer.resolve_address(authority)
+        let authority = if self.follows_address_changes {
+            self.fault_layer.current_address(authority)
         } else {
             authority.to_owned()
         };
@@ -42,9 +42,12 @@ impl SimNetwork {
 
 #[async_trait]
 impl Listener for SimListener {
-    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, Endpoints)> {
+    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, ConnectionAddresses)> {
         let (stream, peer) = self.inner.accept().await?;
-        let endpoints = Endpoints { peer: peer.to_string(), local: stream.local_addr()?.to_string() };
+        let endpoints = ConnectionAddresses {
+            peer_address: peer.to_string(),
+            local_address: stream.local_addr()?.to_string(),
+        };
         Ok((Box::new(SimStream::new(stream, self.fault_layer.clone())?), endpoints))
     }
 

@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use sojourn_node::env::Spawn;
 
-use super::disk::DiskLatency;
-use super::freeze::Freezer;
+use super::disk::DiskLatencyModel;
+use super::freeze::HostFreezer;
 
 /// Spawns tasks that are suspended while their host is frozen, and dropped when it crashes. Blocking work
 /// runs after a simulated disk latency.
-pub(crate) struct SimSpawn {
-    pub(crate) freezer: Arc<Freezer>,
-    pub(crate) disk_latency: Arc<DiskLatency>,
+pub(crate) struct SimTaskSpawner {
+    pub(crate) freezer: Arc<HostFreezer>,
+    pub(crate) disk_latency: Arc<DiskLatencyModel>,
 }
 
-impl Spawn for SimSpawn {
+impl Spawn for SimTaskSpawner {
     #[allow(clippy::disallowed_methods, reason = "this is the seam")]
     fn spawn(&self, _name: &'static str, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        tokio::spawn(Freezable { freezer: self.freezer.clone(), task });
+        tokio::spawn(FreezableFuture { freezer: self.freezer.clone(), task });
     }
 
     fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
@@ -40,12 +40,12 @@ impl Spawn for SimSpawn {
 }
 
 /// A future that is not polled while its host is frozen.
-pub(crate) struct Freezable<F> {
-    pub(crate) freezer: Arc<Freezer>,
+pub(crate) struct FreezableFuture<F> {
+    pub(crate) freezer: Arc<HostFreezer>,
     pub(crate) task: F,
 }
 
-impl<F: Future + Unpin> Future for Freezable<F> {
+impl<F: Future + Unpin> Future for FreezableFuture<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {

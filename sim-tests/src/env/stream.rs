@@ -14,7 +14,7 @@ use turmoil::net::TcpStream;
 use super::fault_layer::{ConnectionEnd, NetworkFaultLayer};
 
 /// The maximum number of bytes to read from the underlying stream at a time.
-const READ_BYTES_MAX: usize = 16 << 10;
+const BYTES_PER_READ_MAX: usize = 16 << 10;
 
 /// A TCP stream whose data can be held back or delayed, and which a fault can reset.
 pub(crate) struct SimStream {
@@ -39,14 +39,14 @@ impl SimStream {
 
     /// Reads from the underlying stream into `read_buffer`. The buffer stays empty at the end of the stream.
     fn poll_fill_buffer(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut bytes = [0; READ_BYTES_MAX];
+        let mut bytes = [0; BYTES_PER_READ_MAX];
         let mut buffer = ReadBuf::new(&mut bytes);
         ready!(Pin::new(&mut self.inner).poll_read(context, &mut buffer))?;
         self.read_buffer.extend_from_slice(buffer.filled());
         if !self.read_buffer.is_empty() {
             self.retransmit_delay = self
                 .fault_layer
-                .on_read(&self.connection, self.read_buffer.len())
+                .record_read_and_sample_loss(&self.connection, self.read_buffer.len())
                 .map(|wait| Box::pin(sleep(wait)));
         }
         Poll::Ready(Ok(()))
@@ -62,7 +62,8 @@ impl AsyncRead for SimStream {
         self.check_not_reset()?;
         // Register the waker first, so that a reset or the end of a fault wakes this task.
         self.connection.register_waker(context.waker());
-        if self.fault_layer.is_blocked((self.connection.peer_host, self.connection.local_host)) {
+        if self.fault_layer.is_holding_back_messages((self.connection.peer_host, self.connection.local_host))
+        {
             return Poll::Pending;
         }
         if self.read_buffer.is_empty() {
@@ -88,7 +89,7 @@ impl AsyncWrite for SimStream {
         self.check_not_reset()?;
         self.connection.register_waker(context.waker());
         let written = ready!(Pin::new(&mut self.inner).poll_write(context, bytes))?;
-        self.fault_layer.on_write(&self.connection, written);
+        self.fault_layer.record_write(&self.connection, written);
         Poll::Ready(Ok(written))
     }
 

@@ -8,19 +8,19 @@ use sojourn_client::{CausalToken, SessionId as Secret};
 use sojourn_node::membership::Change;
 use tokio::sync::watch;
 
-use crate::known_ids::KnownIds;
+use crate::known_ids::KnownSessionIds;
 use crate::plan::{NodeId, SessionId};
 use crate::record::IdVersion;
 
 /// The current phase of a full-level run, including startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum RunStage {
+pub(super) enum RunPhase {
     /// Nodes join the cluster, and clients connect.
-    Start,
+    Startup,
     /// Clients send the planned requests while faults are injected.
     Chaos {
         /// The simulated time at which fault injection and the planned requests began, in microseconds.
-        started_us: u64,
+        started_at_us: u64,
     },
     /// All faults end, and the replicas converge.
     Heal,
@@ -41,160 +41,160 @@ pub(super) enum BackupStep {
     },
     /// No backup is in progress. The last restore imported `imported_record_count` records.
     Idle {
-        records: usize,
+        imported_record_count: usize,
     },
 }
 
 /// The latest status that the simulator's observer task fetched from a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct StatusReport {
-    pub(super) received_us: u64,
+pub(super) struct NodeStatusReport {
+    pub(super) received_at_us: u64,
     pub(super) is_ready: bool,
     pub(super) replica_id: u32,
-    pub(super) digests: BTreeMap<u16, u128>,
-    pub(super) records: u64,
+    pub(super) digests_by_partition: BTreeMap<u16, u128>,
+    pub(super) record_count: u64,
     /// The total size of the replicated writes that the node has not applied yet, because their timestamps
     /// are too far in the future.
-    pub(super) deferred_bytes: u64,
+    pub(super) deferred_write_bytes: u64,
     /// The number of partitions that the node is handing over, and for which some new replica has not yet
     /// confirmed that it has the data.
-    pub(super) unconfirmed_partitions: u32,
+    pub(super) unconfirmed_handover_count: u32,
 }
 
 /// What the clients know about a session that they created: its IDs and causal tokens.
 #[derive(Clone)]
 pub(super) struct KnownSession {
-    pub(super) ids: KnownIds,
-    pub(super) secrets: BTreeMap<IdVersion, Secret>,
+    pub(super) id_versions: KnownSessionIds,
+    pub(super) secret_ids_by_version: BTreeMap<IdVersion, Secret>,
     pub(super) partition: u16,
     /// The causal token that any client received most recently.
-    pub(super) newest_token: CausalToken,
+    pub(super) newest_causal_token: CausalToken,
     /// The causal token that each client received most recently.
-    pub(super) client_tokens: BTreeMap<u16, CausalToken>,
+    pub(super) causal_tokens_by_client: BTreeMap<u16, CausalToken>,
 }
 
 impl KnownSession {
     /// Starts tracking a session that was created with `id`.
     pub(super) fn new(id: Secret, token: CausalToken) -> Self {
-        let ids = KnownIds::default();
-        let secrets = BTreeMap::from([(IdVersion::Original, id)]);
+        let id_versions = KnownSessionIds::default();
+        let secret_ids_by_version = BTreeMap::from([(IdVersion::Original, id)]);
         Self {
-            ids,
-            secrets,
+            id_versions,
+            secret_ids_by_version,
             partition: token_partition(&token),
-            newest_token: token,
-            client_tokens: BTreeMap::new(),
+            newest_causal_token: token,
+            causal_tokens_by_client: BTreeMap::new(),
         }
     }
 
     /// Adds the new ID that a rotation assigned to the session.
     pub(super) fn add_rotated_id(&mut self, version: IdVersion, id: Secret) {
-        self.ids.record_issued(version);
-        self.secrets.insert(version, id);
+        self.id_versions.record_issued(version);
+        self.secret_ids_by_version.insert(version, id);
     }
 }
 
 /// The state that all simulated hosts share directly in memory, without using the simulated network.
-pub(super) struct Blackboard {
+pub(super) struct SharedRunState {
     /// The number of sessions in the plan. Sessions with higher numbers are created after the faults have
     /// ended, to check that the cluster serves requests again.
     pub(super) planned_session_count: u32,
-    pub(super) stage: watch::Sender<RunStage>,
+    pub(super) phase: watch::Sender<RunPhase>,
     /// The region that an overload fault currently targets, if any.
     pub(super) overloaded_region: watch::Sender<Option<usize>>,
     pub(super) backup_step: watch::Sender<BackupStep>,
-    pub(super) state: Mutex<BlackboardState>,
+    pub(super) progress: Mutex<RunProgress>,
 }
 
 #[derive(Default)]
-pub(super) struct BlackboardState {
-    pub(super) reports: BTreeMap<NodeId, StatusReport>,
+pub(super) struct RunProgress {
+    pub(super) status_reports_by_node: BTreeMap<NodeId, NodeStatusReport>,
     /// Maps each replica ID to its simulated node. An entry never becomes stale, because replica IDs are
     /// never reused.
     pub(super) nodes_by_replica_id: BTreeMap<u32, NodeId>,
     /// The number of active cluster members, according to the member list that was most recently fetched from
     /// any node.
     pub(super) active_member_count: usize,
-    pub(super) sessions: BTreeMap<SessionId, KnownSession>,
+    pub(super) known_sessions: BTreeMap<SessionId, KnownSession>,
     /// The sessions whose create request is in flight. Clients skip another create request for these
     /// sessions, so that no session gets two IDs.
-    pub(super) pending_creations: BTreeSet<SessionId>,
-    pub(super) clients_connected: usize,
-    pub(super) clients_done: usize,
+    pub(super) sessions_being_created: BTreeSet<SessionId>,
+    pub(super) connected_client_count: usize,
+    pub(super) finished_client_count: usize,
     /// The number of regions whose change feed client has connected.
-    pub(super) feeds_started: usize,
-    pub(super) liveness_regions_done: usize,
+    pub(super) connected_feed_client_count: usize,
+    pub(super) regions_done_with_liveness_check: usize,
     /// The Redis keys of the simulated web sessions that were logged out.
-    pub(super) redis_deleted_keys: Vec<String>,
+    pub(super) logged_out_redis_keys: Vec<String>,
     /// The number of regions that have verified that no key in `logged_out_redis_keys` exists again.
-    pub(super) redis_regions_checked: usize,
+    pub(super) regions_done_with_redis_logout_check: usize,
     /// The number of regions whose Redis clients have finished their planned workload.
-    pub(super) redis_regions_done: usize,
+    pub(super) regions_done_with_redis_workload: usize,
     /// The number of regions whose Redis clients have read every key at the end of the run, so that the
     /// regions' values can be compared.
-    pub(super) redis_regions_compared: usize,
+    pub(super) regions_done_with_final_redis_reads: usize,
     pub(super) redis_request_count: usize,
     pub(super) redis_connection_count: usize,
     /// The running nodes that are not cluster members, such as a node with a cloned disk. Redis clients never
     /// connect to them.
-    pub(super) non_members: BTreeSet<NodeId>,
+    pub(super) non_member_nodes: BTreeSet<NodeId>,
     /// For each node, the sessions that the final comparison of replicas could not read yet. A node has no
     /// entry before the first attempt.
-    pub(super) unread_sessions: BTreeMap<NodeId, Vec<SessionId>>,
-    pub(super) load_success_count: u64,
+    pub(super) unread_sessions_by_node: BTreeMap<NodeId, Vec<SessionId>>,
+    pub(super) successful_load_request_count: u64,
     /// The membership changes that the simulated operator has yet to commit, oldest first.
-    pub(super) pending_changes: VecDeque<Change>,
+    pub(super) pending_membership_changes: VecDeque<Change>,
     /// The number of membership changes that the cluster has applied or rejected.
-    pub(super) changes_completed: u64,
-    pub(super) changes_requested: u64,
-    pub(super) change_rejections: Vec<String>,
+    pub(super) completed_membership_change_count: u64,
+    pub(super) requested_membership_change_count: u64,
+    pub(super) membership_change_rejections: Vec<String>,
 }
 
-impl BlackboardState {
+impl RunProgress {
     /// Returns whether the final comparison of replicas has read every session that `node` stores.
     pub(super) fn is_comparison_complete(&self, node: NodeId) -> bool {
-        self.unread_sessions.get(&node).is_some_and(Vec::is_empty)
+        self.unread_sessions_by_node.get(&node).is_some_and(Vec::is_empty)
     }
 }
 
-impl Blackboard {
+impl SharedRunState {
     pub(super) fn new(planned_session_count: u32) -> Self {
-        let stage = watch::Sender::new(RunStage::Start);
+        let phase = watch::Sender::new(RunPhase::Startup);
         let overloaded_region = watch::Sender::new(None);
         Self {
             planned_session_count,
-            stage,
+            phase,
             overloaded_region,
-            backup_step: watch::Sender::new(BackupStep::Idle { records: 0 }),
-            state: Mutex::default(),
+            backup_step: watch::Sender::new(BackupStep::Idle { imported_record_count: 0 }),
+            progress: Mutex::default(),
         }
     }
 
     /// Returns the plan's sessions that have been created so far.
     pub(super) fn created_planned_sessions(&self) -> Vec<(SessionId, KnownSession)> {
-        let state = self.state.lock();
-        let planned = state.sessions.range(..SessionId(self.planned_session_count));
+        let state = self.progress.lock();
+        let planned = state.known_sessions.range(..SessionId(self.planned_session_count));
         planned.map(|(id, known)| (*id, known.clone())).collect()
     }
 
-    pub(super) fn stage(&self) -> RunStage {
-        *self.stage.borrow()
+    pub(super) fn phase(&self) -> RunPhase {
+        *self.phase.borrow()
     }
 
     /// Waits until the run's current phase satisfies `reached`, and returns that phase.
-    pub(super) async fn wait_for_stage(&self, reached: impl FnMut(&RunStage) -> bool) -> RunStage {
-        let mut stage = self.stage.subscribe();
+    pub(super) async fn wait_for_phase(&self, reached: impl FnMut(&RunPhase) -> bool) -> RunPhase {
+        let mut stage = self.phase.subscribe();
         // The wait cannot fail, because `self` owns the sender.
-        stage.wait_for(reached).await.map_or(RunStage::Comparison, |stage| *stage)
+        stage.wait_for(reached).await.map_or(RunPhase::Comparison, |stage| *stage)
     }
 
     /// Queues a membership change for the simulated operator, and returns its sequence number. The change is
     /// complete once `completed_membership_change_count` reaches that number.
-    pub(super) fn request_change(&self, change: Change) -> u64 {
-        let mut state = self.state.lock();
-        state.pending_changes.push_back(change);
-        state.changes_requested += 1;
-        state.changes_requested
+    pub(super) fn request_membership_change(&self, change: Change) -> u64 {
+        let mut state = self.progress.lock();
+        state.pending_membership_changes.push_back(change);
+        state.requested_membership_change_count += 1;
+        state.requested_membership_change_count
     }
 }
 

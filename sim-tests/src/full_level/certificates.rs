@@ -8,7 +8,7 @@ use sojourn_node::security::{PeerIdentity, TlsFiles};
 
 use super::clients::unauthorized;
 use super::config::REDIS_PASSWORD;
-use crate::interpose::with_seed;
+use crate::interpose::with_seeded_randomness;
 
 /// The ID of the simulated cluster.
 pub(super) const CLUSTER_ID: &str = "sim";
@@ -26,10 +26,10 @@ pub(super) enum CertificateError {
     Io(#[from] std::io::Error),
     /// A key or certificate could not be generated.
     #[error("cannot generate certificates: {0}")]
-    Generate(#[from] rcgen::Error),
+    GenerationFailed(#[from] rcgen::Error),
     /// The client library could not load the generated files.
     #[error("cannot read certificates: {0}")]
-    Read(#[from] sojourn_client::Error),
+    LoadFailed(#[from] sojourn_client::Error),
 }
 
 /// A CA, and the temporary directory that stores its certificates and the cluster's key files.
@@ -45,7 +45,7 @@ impl ClusterCa {
         // taken depends on other processes.
         let directory = std::thread::spawn(tempfile::tempdir).join();
         let directory = directory.unwrap_or_else(|_| Err(std::io::ErrorKind::Other.into()))?;
-        let issuer = with_seed(CERTIFICATE_SEED, || {
+        let issuer = with_seeded_randomness(CERTIFICATE_SEED, || {
             let mut params = CertificateParams::default();
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
@@ -64,7 +64,7 @@ impl ClusterCa {
         name: &str,
         region: &str,
     ) -> Result<TlsFiles, CertificateError> {
-        self.issue(name, &format!("sojourn://{CLUSTER_ID}/node/{region}/{name}"))?;
+        self.issue_certificate(name, &format!("sojourn://{CLUSTER_ID}/node/{region}/{name}"))?;
         Ok(TlsFiles {
             cert_file: self.file_path(name, "crt"),
             key_file: self.file_path(name, "key"),
@@ -75,7 +75,7 @@ impl ClusterCa {
 
     /// Issues a client certificate for `name`, and returns the client's TLS configuration.
     pub(super) fn issue_client_certificate(&self, name: &str) -> Result<TlsConfig, CertificateError> {
-        self.issue(name, &format!("sojourn://{CLUSTER_ID}/client/{name}"))?;
+        self.issue_certificate(name, &format!("sojourn://{CLUSTER_ID}/client/{name}"))?;
         let ca = self.file_path("ca", "crt");
         let cert = self.file_path(name, "crt");
         let key = self.file_path(name, "key");
@@ -88,7 +88,7 @@ impl ClusterCa {
     }
 
     /// Returns the path of a key file that belongs to a different cluster.
-    pub(super) fn foreign_key_file(&self) -> PathBuf {
+    pub(super) fn foreign_cluster_key_file(&self) -> PathBuf {
         self.file_path("another", "key")
     }
 
@@ -119,10 +119,10 @@ impl ClusterCa {
         Ok(file)
     }
 
-    fn issue(&self, name: &str, uri: &str) -> Result<(), CertificateError> {
+    fn issue_certificate(&self, name: &str, uri: &str) -> Result<(), CertificateError> {
         let seed =
             name.bytes().fold(CERTIFICATE_SEED, |seed, byte| seed.wrapping_mul(31).wrapping_add(byte.into()));
-        let (certificate, key) = with_seed(seed, || {
+        let (certificate, key) = with_seeded_randomness(seed, || {
             let key = KeyPair::generate()?;
             let mut params = CertificateParams::new(vec![name.to_owned()])?;
             params.subject_alt_names.push(SanType::URI(uri.try_into()?));

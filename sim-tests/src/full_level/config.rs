@@ -7,7 +7,7 @@ use crate::plan::{Plan, has_redis_workload};
 use crate::run::RunError;
 
 /// The initial gRPC port of every node. A `NodesMoved` fault assigns other ports.
-pub(super) const PORT: u16 = 7000;
+pub(super) const INITIAL_GRPC_PORT: u16 = 7000;
 
 /// The Redis port of every node, in runs that have Redis clients.
 pub(super) const REDIS_PORT: u16 = 7100;
@@ -17,21 +17,21 @@ pub(super) const REDIS_PASSWORD: &str = "correct-horse-battery";
 
 /// Returns the initial `host:port` address of the node called `name`.
 pub(super) fn node_address(name: &str) -> String {
-    format!("{name}:{PORT}")
+    format!("{name}:{INITIAL_GRPC_PORT}")
 }
 
 /// Builds the configuration of one node. `seeds` lists the names (not the addresses) of the nodes that it
 /// contacts to join the cluster.
 pub(super) fn node_config(
     plan: &Plan,
-    authority: &ClusterCa,
+    cluster_ca: &ClusterCa,
     (name, region): (&str, &str),
     bootstrap_node: &str,
     seeds: &[String],
 ) -> Result<Config, RunError> {
     let shape = &plan.shape;
     let to_run_error = |error: &dyn std::fmt::Display| RunError(format!("cannot configure {name}: {error}"));
-    let tls = authority.issue_node_certificate(name, region).map_err(|error| to_run_error(&error))?;
+    let tls = cluster_ca.issue_node_certificate(name, region).map_err(|error| to_run_error(&error))?;
     let bootstraps_alone = shape.is_founder_alone && name == bootstrap_node;
     let seeds: Vec<String> =
         seeds.iter().filter(|_| !bootstraps_alone).map(|seed| node_address(seed)).collect();
@@ -45,7 +45,7 @@ pub(super) fn node_config(
         cluster_id = "{CLUSTER_ID}"
         name = "{name}"
         region = "{region}"
-        listen = "0.0.0.0:{PORT}"
+        listen = "0.0.0.0:{INITIAL_GRPC_PORT}"
         advertise = "{address}"
         data_dir = "unused"
         {bootstrap_setting}
@@ -61,7 +61,7 @@ pub(super) fn node_config(
         cert = tls.cert_file,
         key = tls.key_file,
         ca = tls.ca_file,
-        cluster_key = authority.cluster_key_file(),
+        cluster_key = cluster_ca.cluster_key_file(),
     );
     let mut config = Config::parse(&text).map_err(|error| to_run_error(&error))?;
     config.engine.sync_interval_ms = shape.sync_interval_ms;
@@ -84,18 +84,18 @@ pub(super) fn node_config(
     if let Some(bytes_max) = shape.transfer_chunk_bytes_max {
         config.replication.transfer_chunk_bytes_max = bytes_max;
     }
-    config.replication.release_after_ms = shape.release_after_ms();
+    config.replication.release_after_ms = shape.partition_release_delay_ms();
     let buffer_bytes_max = shape.buffer_bytes_max;
     config.replication.buffer_bytes_max = buffer_bytes_max;
     config.replication.in_flight_bytes_max = config.replication.in_flight_bytes_max.min(buffer_bytes_max);
     config.replication.batch_bytes_max =
         config.replication.batch_bytes_max.min(config.replication.in_flight_bytes_max);
-    config.access.grants_file = authority.write_grants_file().map_err(|error| to_run_error(&error))?;
+    config.access.grants_file = cluster_ca.write_grants_file().map_err(|error| to_run_error(&error))?;
     if shape.redis_browsers > 0 || has_redis_workload(plan) {
         config.redis.listen = format!("0.0.0.0:{REDIS_PORT}");
         config.redis.tls = true;
         config.redis.password_file =
-            authority.write_redis_password_file().map_err(|error| to_run_error(&error))?;
+            cluster_ca.write_redis_password_file().map_err(|error| to_run_error(&error))?;
     }
     config.validate().map_err(|error| to_run_error(&error))?;
     Ok(config)

@@ -6,7 +6,7 @@ use sojourn_client::{Auth, Changes, Session, Value};
 use sojourn_proto::session::v1 as pb;
 use tonic::{Code, Status};
 
-use crate::plan::{Action, INITIAL_ATTRIBUTE, value_written_by};
+use crate::plan::{Action, INITIAL_ATTRIBUTE, value_written_by_operation};
 use crate::record::{IdVersion, ObservedContent, ObservedState};
 
 /// The namespace of all planned sessions.
@@ -18,13 +18,15 @@ const SET_NAME: &str = "s";
 pub(super) fn changes_for_action(action: Action, operation_index: usize) -> Option<Changes> {
     let changes = Changes::new();
     Some(match action {
-        Action::Set { field } => changes.set(format!("a{field}"), value_written_by(operation_index)),
+        Action::Set { field } => {
+            changes.set(format!("a{field}"), value_written_by_operation(operation_index))
+        }
         Action::Remove { field } => changes.remove(format!("a{field}")),
         Action::Add { amount } => changes.add(COUNTER_NAME, amount.into()),
         Action::AddMember { member } => changes.add_member(SET_NAME, format!("m{member}").into_bytes()),
         Action::RemoveMember { member } => changes.remove_member(SET_NAME, format!("m{member}").into_bytes()),
         Action::Login { principal } => changes.auth(Auth::new(format!("p{principal}"))),
-        Action::Create => changes.set(INITIAL_ATTRIBUTE, value_written_by(operation_index)),
+        Action::Create => changes.set(INITIAL_ATTRIBUTE, value_written_by_operation(operation_index)),
         Action::LogOutEverywhere { .. }
         | Action::EndNamespace
         | Action::Touch
@@ -42,7 +44,7 @@ pub(super) fn proto_changes_for_action(action: Action, operation_index: usize) -
     let name = |member: u8| bytes::Bytes::from(format!("m{member}"));
     match action {
         Action::Set { field } => {
-            let kind = Some(pb::value::Kind::Text(value_written_by(operation_index)));
+            let kind = Some(pb::value::Kind::Text(value_written_by_operation(operation_index)));
             changes.set_attributes = BTreeMap::from([(format!("a{field}"), pb::Value { kind })]);
         }
         Action::Remove { field } => changes.remove_attributes = vec![format!("a{field}")],
@@ -58,15 +60,15 @@ pub(super) fn proto_changes_for_action(action: Action, operation_index: usize) -
 
 /// Converts a `Session` from the client library to the form that the invariant checks use. `id` is the
 /// session ID that the read sent, or `None` if a rotation has replaced that ID.
-pub(super) fn observed_content(session: &Session, id: Option<IdVersion>) -> ObservedContent {
+pub(super) fn observed_content(session: &Session, current_id: Option<IdVersion>) -> ObservedContent {
     let text = |(name, value): (&String, &Value)| (name.clone(), to_lossy_string(value.as_bytes()));
     let members = session.sets.get(SET_NAME).into_iter().flatten();
     ObservedContent {
         attributes: session.attributes.iter().map(text).collect(),
         counter: session.counter(COUNTER_NAME),
-        members: members.map(|member| to_lossy_string(member)).collect(),
+        set_members: members.map(|member| to_lossy_string(member)).collect(),
         principal: session.principal().map(str::to_owned),
-        id,
+        current_id,
         absolute_deadline_ms: session.absolute_deadline_ms,
         expires_at_ms: session.expires_at_ms,
     }
@@ -86,16 +88,18 @@ pub(super) fn observed_state(
         Err(status) => match status.code() {
             Code::NotFound => Some(ObservedState::Absent),
             Code::FailedPrecondition if status.message().contains("replaced by a rotation") => {
-                Some(ObservedState::Rotated)
+                Some(ObservedState::IdRotated)
             }
             Code::FailedPrecondition => Some(ObservedState::Revoked),
-            Code::Unavailable if status.message().contains("only a part") => Some(ObservedState::Partial),
+            Code::Unavailable if status.message().contains("only a part") => {
+                Some(ObservedState::IncompleteRecord)
+            }
             _ => None,
         },
     }
 }
 
-fn observed_content_from_proto(session: pb::Session, id: Option<IdVersion>) -> ObservedContent {
+fn observed_content_from_proto(session: pb::Session, current_id: Option<IdVersion>) -> ObservedContent {
     let text = |(name, value): (String, pb::Value)| {
         let value = match value.kind {
             Some(pb::value::Kind::Text(text) | pb::value::Kind::Json(text)) => text,
@@ -108,9 +112,9 @@ fn observed_content_from_proto(session: pb::Session, id: Option<IdVersion>) -> O
     let principal = session.auth.map(|auth| auth.principal).filter(|principal| !principal.is_empty());
     ObservedContent {
         counter: session.counters.get(COUNTER_NAME).copied().unwrap_or_default(),
-        members: members.iter().map(|member| to_lossy_string(member)).collect(),
+        set_members: members.iter().map(|member| to_lossy_string(member)).collect(),
         principal,
-        id,
+        current_id,
         absolute_deadline_ms: session.absolute_deadline_ms,
         expires_at_ms: session.expires_at_ms,
         attributes: session.attributes.into_iter().map(text).collect(),

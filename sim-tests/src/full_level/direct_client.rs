@@ -22,7 +22,7 @@ use tonic::{Code, Response, Status};
 use super::certificates::CLUSTER_ID;
 use super::config::node_address;
 use super::node::SimNode;
-use crate::env::{DiskLatency, Freezer, SimNetwork, SimSpawn};
+use crate::env::{DiskLatencyModel, HostFreezer, SimNetwork, SimTaskSpawner};
 use crate::plan::LatencyRange;
 
 /// The timeout of each RPC.
@@ -30,26 +30,26 @@ const RPC_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// A gRPC client for one specific node, used to observe the node, propose membership changes and retry
 /// writes.
-pub(super) struct DirectClient {
+pub(super) struct SingleNodeClient {
     channels: TlsChannels,
     address: String,
     expected_peer: PeerExpectation,
 }
 
-impl DirectClient {
+impl SingleNodeClient {
     /// Creates a client that connects from `host` to `node`.
     pub(super) fn new(host: &str, node: &SimNode) -> Result<Self, String> {
         let env = Environment {
             clock: node.clock.clone(),
-            rng: SharedRng::from_seed(node.seed),
+            rng: SharedRng::from_seed(node.rng_seed),
             network: Arc::new(SimNetwork {
                 fault_layer: node.fault_layer.clone(),
-                host: host.to_owned(),
-                follows_moves: true,
+                local_host_name: host.to_owned(),
+                follows_address_changes: true,
             }),
-            spawn: Arc::new(SimSpawn {
-                freezer: Arc::new(Freezer::default()),
-                disk_latency: DiskLatency::new(LatencyRange { us_min: 0, us_max: 0 }, 0),
+            spawn: Arc::new(SimTaskSpawner {
+                freezer: Arc::new(HostFreezer::default()),
+                disk_latency: DiskLatencyModel::new(LatencyRange { us_min: 0, us_max: 0 }, 0),
             }),
         };
         let config = &node.config;
@@ -89,7 +89,7 @@ impl DirectClient {
     }
 
     /// Proposes a membership change. Only the Raft leader accepts the proposal.
-    pub(super) async fn propose(&self, change: &Change) -> Result<ChangeOutcome, Status> {
+    pub(super) async fn propose_membership_change(&self, change: &Change) -> Result<ChangeOutcome, Status> {
         let malformed = |error: serde_json::Error| Status::internal(error.to_string());
         let change = serde_json::to_vec(change).map_err(malformed)?.into();
         let request = ProposeRequest { cluster_id: CLUSTER_ID.to_owned(), change };

@@ -27,9 +27,9 @@ use crate::run::RunError;
 /// Runs a simulation plan at the full level, which uses whole nodes and the real client library. The calling
 /// thread must not have used any randomness yet, or the run would not be reproducible.
 pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
-    interpose::activate(plan.seed).map_err(RunError)?;
+    interpose::intercept_time_and_randomness(plan.seed).map_err(RunError)?;
     let shared_recorder = SharedRecorder::new(recorder);
     let mut world = world::World::new(Arc::new(plan.clone()), shared_recorder.clone())?;
-    phases::run(&mut world)?;
+    phases::run_all_phases(&mut world)?;
     shared_recorder.finish().ok_or_else(|| RunError("the event recorder was already closed".into()))
 }

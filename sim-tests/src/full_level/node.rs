@@ -13,8 +13,8 @@ use sojourn_node::store::{EncryptedStore, SimDisk};
 use tokio::sync::watch;
 
 use crate::env::{
-    DiskLatency, ErrorCountingStore, Freezable, Freezer, HostClock, HostId, NetworkFaultLayer, SimNetwork,
-    SimSpawn,
+    DiskLatencyModel, ErrorCountingStore, FreezableFuture, HostClock, HostFreezer, HostId, NetworkFaultLayer,
+    SimNetwork, SimTaskSpawner,
 };
 use crate::plan::NodeId;
 use crate::record::{NodeState, RunEvent, SharedRecorder};
@@ -24,7 +24,7 @@ use crate::record::{NodeState, RunEvent, SharedRecorder};
 pub(super) enum ProcessState {
     Running,
     /// The process shut down gracefully on request.
-    Stopped,
+    StoppedGracefully,
     /// The process exited with this error.
     Failed(String),
     /// The host is powered off.
@@ -36,20 +36,20 @@ pub(super) struct SimNode {
     pub(super) id: NodeId,
     pub(super) host: HostId,
     pub(super) name: String,
-    pub(super) region: usize,
+    pub(super) region_index: usize,
     pub(super) clock: Arc<HostClock>,
     /// The clock's offset from true time when no fault is active, in milliseconds.
-    pub(super) planned_offset_ms: i64,
+    pub(super) planned_clock_offset_ms: i64,
     pub(super) disk: Mutex<SimDisk>,
-    pub(super) disk_latency: Arc<DiskLatency>,
-    pub(super) freezer: Arc<Freezer>,
+    pub(super) disk_latency: Arc<DiskLatencyModel>,
+    pub(super) freezer: Arc<HostFreezer>,
     /// The number of disk operations that have failed.
     pub(super) disk_error_count: Arc<AtomicU64>,
     pub(super) config: Config,
-    pub(super) seed: u64,
+    pub(super) rng_seed: u64,
     pub(super) start_count: AtomicU32,
     pub(super) process_state: Mutex<ProcessState>,
-    pub(super) state: Mutex<NodeState>,
+    pub(super) recorded_state: Mutex<NodeState>,
     /// When the simulator last noticed that the process had exited, in microseconds.
     pub(super) exited_at_us: AtomicU64,
     /// Signals a graceful shutdown. The node's processes are numbered by `start_count`, and a process shuts
@@ -63,14 +63,14 @@ impl SimNode {
     /// Sets the node's state. If the state changed, also adds a `NodeStateChanged` event to the run's
     /// history.
     pub(super) fn set_state(&self, state: NodeState) {
-        let before = std::mem::replace(&mut *self.state.lock(), state);
+        let before = std::mem::replace(&mut *self.recorded_state.lock(), state);
         if before != state {
             self.recorder.record(RunEvent::NodeStateChanged { node: self.id, state });
         }
     }
 
     pub(super) fn state(&self) -> NodeState {
-        *self.state.lock()
+        *self.recorded_state.lock()
     }
 
     pub(super) fn process_state(&self) -> ProcessState {
@@ -97,9 +97,9 @@ impl SimNode {
         let start_number = self.start_count.fetch_add(1, Ordering::Relaxed) + 1;
         *self.process_state.lock() = ProcessState::Running;
         let node = Box::pin(self.clone().run_process(start_number));
-        let exit_result = Freezable { freezer: self.freezer.clone(), task: node }.await;
+        let exit_result = FreezableFuture { freezer: self.freezer.clone(), task: node }.await;
         *self.process_state.lock() = match exit_result {
-            Ok(()) => ProcessState::Stopped,
+            Ok(()) => ProcessState::StoppedGracefully,
             Err(error) => ProcessState::Failed(error.to_string()),
         };
         // Never return. `World::step` notices the new process state, and stops the host's other tasks.
@@ -126,24 +126,24 @@ impl SimNode {
     fn current_config(&self) -> Config {
         let mut config = self.config.clone();
         let node = &mut config.node;
-        let advertise = self.fault_layer.resolve_address(node.advertised());
+        let advertise = self.fault_layer.current_address(node.advertised_address());
         node.listen = advertise.replace(&self.name, "0.0.0.0");
         node.advertise = Some(advertise);
-        node.seeds = node.seeds.iter().map(|seed| self.fault_layer.resolve_address(seed)).collect();
+        node.seeds = node.seeds.iter().map(|seed| self.fault_layer.current_address(seed)).collect();
         config
     }
 
     fn build_environment(&self, start_number: u32) -> Environment {
-        let seed = self.seed.wrapping_add(u64::from(start_number).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let seed = self.rng_seed.wrapping_add(u64::from(start_number).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         Environment {
             clock: self.clock.clone(),
             rng: SharedRng::from_seed(seed),
             network: Arc::new(SimNetwork {
                 fault_layer: self.fault_layer.clone(),
-                host: self.name.clone(),
-                follows_moves: false,
+                local_host_name: self.name.clone(),
+                follows_address_changes: false,
             }),
-            spawn: Arc::new(SimSpawn {
+            spawn: Arc::new(SimTaskSpawner {
                 freezer: self.freezer.clone(),
                 disk_latency: self.disk_latency.clone(),
             }),

@@ -10,9 +10,9 @@ use sojourn_proto::cluster::v1::{GetStatusResponse, ListMembersResponse};
 use tokio::sync::mpsc;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::blackboard::{Blackboard, KnownSession, RunStage, StatusReport};
+use super::blackboard::{KnownSession, NodeStatusReport, RunPhase, SharedRunState};
 use super::content::{NAMESPACE, observed_state};
-use super::direct_client::DirectClient;
+use super::direct_client::SingleNodeClient;
 use super::node::SimNode;
 use crate::plan::SessionId;
 use crate::record::{NodeSample, NodeState, ObservedState, RunEvent};
@@ -27,19 +27,19 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The time limit for reading one session's state from a node, in microseconds. The read may have to try
 /// several IDs, because rotations replace a session's ID.
-const PROBE_TIMEOUT_US: u64 = 1_000_000;
+const SESSION_PROBE_TIMEOUT_US: u64 = 1_000_000;
 
 /// Spawns the task that commits membership changes, and a monitoring task for each node received from
 /// `nodes`.
 #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
 pub(super) async fn run_observer(
-    blackboard: Arc<Blackboard>,
+    blackboard: Arc<SharedRunState>,
     mut nodes: mpsc::UnboundedReceiver<Arc<SimNode>>,
 ) {
     let (operator_sender, operator_receiver) = mpsc::unbounded_channel();
-    tokio::spawn(run_operator(blackboard.clone(), operator_receiver));
+    tokio::spawn(run_membership_operator(blackboard.clone(), operator_receiver));
     while let Some(node) = nodes.recv().await {
-        let Ok(direct_client) = DirectClient::new(OBSERVER_HOST, &node) else { continue };
+        let Ok(direct_client) = SingleNodeClient::new(OBSERVER_HOST, &node) else { continue };
         let direct_client = Arc::new(direct_client);
         // The send cannot fail, because the operator task lives as long as this host.
         let _ = operator_sender.send((node.clone(), direct_client.clone()));
@@ -47,22 +47,26 @@ pub(super) async fn run_observer(
     }
 }
 
-async fn monitor_node(blackboard: Arc<Blackboard>, node: Arc<SimNode>, direct_client: Arc<DirectClient>) {
+async fn monitor_node(
+    blackboard: Arc<SharedRunState>,
+    node: Arc<SimNode>,
+    direct_client: Arc<SingleNodeClient>,
+) {
     let mut round = 0_usize;
     loop {
-        let stage = blackboard.stage();
-        let is_steady = matches!(stage, RunStage::Chaos { .. }) && node.state() == NodeState::Up;
+        let stage = blackboard.phase();
+        let is_steady = matches!(stage, RunPhase::Chaos { .. }) && node.state() == NodeState::Up;
         tokio::time::sleep(if is_steady { SLOW_POLL_INTERVAL } else { FAST_POLL_INTERVAL }).await;
         if !node.is_running() || node.state() == NodeState::Paused {
             continue;
         }
-        poll_status(&blackboard, &node, &direct_client).await;
+        poll_node_status(&blackboard, &node, &direct_client).await;
         round += 1;
         match stage {
-            RunStage::Chaos { .. } => probe_next_session(&blackboard, &node, &direct_client, round).await,
-            RunStage::Comparison if !blackboard.state.lock().is_comparison_complete(node.id) => {
+            RunPhase::Chaos { .. } => probe_next_session(&blackboard, &node, &direct_client, round).await,
+            RunPhase::Comparison if !blackboard.progress.lock().is_comparison_complete(node.id) => {
                 let unread = probe_unread_sessions(&blackboard, &node, &direct_client).await;
-                blackboard.state.lock().unread_sessions.insert(node.id, unread);
+                blackboard.progress.lock().unread_sessions_by_node.insert(node.id, unread);
             }
             _ => {}
         }
@@ -71,7 +75,7 @@ async fn monitor_node(blackboard: Arc<Blackboard>, node: Arc<SimNode>, direct_cl
 
 /// Fetches a node's status and member list, updates whether the node is ready, and records the status in the
 /// run's history.
-async fn poll_status(blackboard: &Blackboard, node: &SimNode, direct_client: &DirectClient) {
+async fn poll_node_status(blackboard: &SharedRunState, node: &SimNode, direct_client: &SingleNodeClient) {
     let start_number = node.start_count();
     let status = direct_client.get_status().await;
     let members = direct_client.list_members().await;
@@ -81,16 +85,16 @@ async fn poll_status(blackboard: &Blackboard, node: &SimNode, direct_client: &Di
     if node.start_count() != start_number || !node.is_running() || node.state() == NodeState::Paused {
         return;
     }
-    let report = build_report(node, &status);
-    let sample = build_sample(node, &status, &members, &report);
+    let report = build_status_report(node, &status);
+    let sample = build_node_sample(node, &status, &members, &report);
     {
-        let mut state = blackboard.state.lock();
+        let mut state = blackboard.progress.lock();
         if report.replica_id > 0 {
             state.nodes_by_replica_id.insert(report.replica_id, node.id);
         }
         let is_active = |member: &&sojourn_proto::cluster::v1::Member| member.state == MEMBER_STATE_ACTIVE;
         state.active_member_count = members.members.iter().filter(is_active).count();
-        state.reports.insert(node.id, report);
+        state.status_reports_by_node.insert(node.id, report);
     }
     node.set_state(if status.ready { NodeState::Up } else { NodeState::Unready });
     node.recorder.record(RunEvent::NodeSampled { node: node.id, sample });
@@ -98,27 +102,27 @@ async fn poll_status(blackboard: &Blackboard, node: &SimNode, direct_client: &Di
 
 const MEMBER_STATE_ACTIVE: i32 = sojourn_proto::cluster::v1::NodeState::Active as i32;
 
-fn build_report(node: &SimNode, status: &GetStatusResponse) -> StatusReport {
+fn build_status_report(node: &SimNode, status: &GetStatusResponse) -> NodeStatusReport {
     let digest = |digest: &sojourn_proto::cluster::v1::PartitionDigest| {
         let bytes: [u8; 16] = digest.digest.as_ref().try_into().unwrap_or_default();
         (u16::try_from(digest.partition).unwrap_or(u16::MAX), u128::from_be_bytes(bytes))
     };
-    StatusReport {
-        received_us: node.recorder.now_us(),
+    NodeStatusReport {
+        received_at_us: node.recorder.now_us(),
         is_ready: status.ready,
         replica_id: status.node.as_ref().map_or(0, |member| member.replica_id),
-        digests: status.digests.iter().map(digest).collect(),
-        records: status.sessions,
-        deferred_bytes: status.held_bytes,
-        unconfirmed_partitions: status.handover.map_or(0, |handover| handover.unconfirmed_partitions),
+        digests_by_partition: status.digests.iter().map(digest).collect(),
+        record_count: status.sessions,
+        deferred_write_bytes: status.held_bytes,
+        unconfirmed_handover_count: status.handover.map_or(0, |handover| handover.unconfirmed_partitions),
     }
 }
 
-fn build_sample(
+fn build_node_sample(
     node: &SimNode,
     status: &GetStatusResponse,
     members: &ListMembersResponse,
-    report: &StatusReport,
+    report: &NodeStatusReport,
 ) -> NodeSample {
     let mut hasher = Xxh3::new();
     // Leave out the addresses, because nodes can learn them before Raft has committed them.
@@ -126,23 +130,23 @@ fn build_sample(
         (member.replica_id, &member.name, member.state).hash(&mut hasher);
     }
     NodeSample {
-        digests: report.digests.clone(),
-        records: report.records,
-        buffered_bytes: status.peers.iter().map(|peer| peer.buffered_bytes).max().unwrap_or(0),
-        deferred_bytes: report.deferred_bytes,
+        digests_by_partition: report.digests_by_partition.clone(),
+        record_count: report.record_count,
+        largest_peer_buffer_bytes: status.peers.iter().map(|peer| peer.buffered_bytes).max().unwrap_or(0),
+        deferred_write_bytes: report.deferred_write_bytes,
         clock_offset_ms: node.clock.offset_ms(),
-        membership: (members.epoch, hasher.finish()),
+        membership_epoch_and_hash: (members.epoch, hasher.finish()),
         is_rebalancing: status.next_layout_version != 0,
-        gossip_bytes: Some(status.gossip_sent_bytes_total),
-        connected_peers: status.peers.iter().filter(|peer| peer.connected).count(),
+        sent_gossip_bytes: Some(status.gossip_sent_bytes_total),
+        connected_peer_count: status.peers.iter().filter(|peer| peer.connected).count(),
     }
 }
 
 /// Reads one session from `node`, and records its state. `round` selects the session, round-robin.
 async fn probe_next_session(
-    blackboard: &Blackboard,
+    blackboard: &SharedRunState,
     node: &SimNode,
-    direct_client: &DirectClient,
+    direct_client: &SingleNodeClient,
     round: usize,
 ) {
     let sessions = blackboard.created_planned_sessions();
@@ -155,11 +159,11 @@ async fn probe_next_session(
 /// Reads sessions from `node` for the final comparison of replicas, and returns those that could not be read.
 /// The first call reads all sessions, and later calls retry only the failed reads.
 async fn probe_unread_sessions(
-    blackboard: &Blackboard,
+    blackboard: &SharedRunState,
     node: &SimNode,
-    direct_client: &DirectClient,
+    direct_client: &SingleNodeClient,
 ) -> Vec<SessionId> {
-    let previously_unread = blackboard.state.lock().unread_sessions.get(&node.id).cloned();
+    let previously_unread = blackboard.progress.lock().unread_sessions_by_node.get(&node.id).cloned();
     let mut unread = Vec::new();
     for (session, known) in blackboard.created_planned_sessions() {
         let needs_probe =
@@ -175,14 +179,15 @@ async fn probe_unread_sessions(
 ///
 /// A node without a replica of the session's partition is skipped, because it would forward the read.
 async fn probe_session(
-    blackboard: &Blackboard,
+    blackboard: &SharedRunState,
     node: &SimNode,
-    direct_client: &DirectClient,
+    direct_client: &SingleNodeClient,
     session: SessionId,
     known: &KnownSession,
 ) -> bool {
-    let has_partition = |report: &StatusReport| report.digests.contains_key(&known.partition);
-    if !blackboard.state.lock().reports.get(&node.id).is_some_and(has_partition) {
+    let has_partition =
+        |report: &NodeStatusReport| report.digests_by_partition.contains_key(&known.partition);
+    if !blackboard.progress.lock().status_reports_by_node.get(&node.id).is_some_and(has_partition) {
         return true;
     }
     let start_number = node.start_count();
@@ -202,29 +207,34 @@ async fn probe_session(
 /// Tries the session's known IDs until one reveals the session's state. Returns `None` if the node fails,
 /// forwards the read, or takes too long.
 async fn read_session_state(
-    blackboard: &Blackboard,
+    blackboard: &SharedRunState,
     node: &SimNode,
-    direct_client: &DirectClient,
+    direct_client: &SingleNodeClient,
     known: &KnownSession,
 ) -> Option<ObservedState> {
     let started_us = node.recorder.now_us();
     let mut fallback = ObservedState::Absent;
-    for id in known.ids.iter_by_preference() {
-        let response = direct_client.get_session(NAMESPACE, known.secrets.get(&id)?.reveal()).await;
+    for id in known.id_versions.iter_by_preference() {
+        let response =
+            direct_client.get_session(NAMESPACE, known.secret_ids_by_version.get(&id)?.reveal()).await;
         let is_served_locally = |response: &sojourn_proto::session::v1::GetResponse| {
-            blackboard.state.lock().nodes_by_replica_id.get(&response.replica_id) == Some(&node.id)
+            blackboard.progress.lock().nodes_by_replica_id.get(&response.replica_id) == Some(&node.id)
         };
         if response.as_ref().is_ok_and(|response| !is_served_locally(response)) {
             return None;
         }
         match observed_state(response, id)? {
             // This ID was replaced, but is still in its grace period. Keep looking for the current ID.
-            ObservedState::Live(content) if content.id.is_none() => fallback = ObservedState::Live(content),
-            ObservedState::Rotated if fallback == ObservedState::Absent => fallback = ObservedState::Rotated,
-            shown if depends_on_presented_id(&shown) => {}
-            shown => return Some(shown),
+            ObservedState::Live(content) if content.current_id.is_none() => {
+                fallback = ObservedState::Live(content)
+            }
+            ObservedState::IdRotated if fallback == ObservedState::Absent => {
+                fallback = ObservedState::IdRotated
+            }
+            observed if depends_on_presented_id(&observed) => {}
+            observed => return Some(observed),
         }
-        if node.recorder.now_us() > started_us + PROBE_TIMEOUT_US {
+        if node.recorder.now_us() > started_us + SESSION_PROBE_TIMEOUT_US {
             return None;
         }
     }
@@ -233,36 +243,42 @@ async fn read_session_state(
 
 /// Returns whether reading the session with another of its IDs could give a result other than `observed`.
 fn depends_on_presented_id(observed: &ObservedState) -> bool {
-    matches!(observed, ObservedState::Absent | ObservedState::Rotated)
+    matches!(observed, ObservedState::Absent | ObservedState::IdRotated)
 }
 
-type NodeWithClient = (Arc<SimNode>, Arc<DirectClient>);
+type NodeWithClient = (Arc<SimNode>, Arc<SingleNodeClient>);
 
 /// Commits the queued membership changes one at a time. Proposes each change to one running node after
 /// another, until a node accepts the proposal.
-async fn run_operator(blackboard: Arc<Blackboard>, mut nodes: mpsc::UnboundedReceiver<NodeWithClient>) {
+async fn run_membership_operator(
+    blackboard: Arc<SharedRunState>,
+    mut nodes: mpsc::UnboundedReceiver<NodeWithClient>,
+) {
     let mut known_nodes: Vec<NodeWithClient> = Vec::new();
     loop {
         tokio::time::sleep(FAST_POLL_INTERVAL).await;
         while let Ok(node) = nodes.try_recv() {
             known_nodes.push(node);
         }
-        let Some(change) = blackboard.state.lock().pending_changes.front().cloned() else { continue };
+        let Some(change) = blackboard.progress.lock().pending_membership_changes.front().cloned() else {
+            continue;
+        };
         // Include nodes that are not ready, because a drained node can still be the Raft leader.
         let is_running = |node: &SimNode| matches!(node.state(), NodeState::Up | NodeState::Unready);
         for (node, direct_client) in known_nodes.iter().filter(|(node, _)| is_running(node)) {
-            match direct_client.propose(&change).await {
+            match direct_client.propose_membership_change(&change).await {
                 Ok(outcome) => {
-                    let mut state = blackboard.state.lock();
+                    let mut state = blackboard.progress.lock();
                     if let ChangeOutcome::Refused(rejection) = outcome {
-                        state.change_rejections.push(rejection.to_string());
+                        state.membership_change_rejections.push(rejection.to_string());
                     }
-                    state.pending_changes.pop_front();
-                    state.changes_completed += 1;
-                    node.recorder.trace(&("change made", state.changes_completed));
+                    state.pending_membership_changes.pop_front();
+                    state.completed_membership_change_count += 1;
+                    node.recorder
+                        .add_to_trace_hash(&("change made", state.completed_membership_change_count));
                     break;
                 }
-                Err(status) => node.recorder.trace(&("change not made", status.code() as i32)),
+                Err(status) => node.recorder.add_to_trace_hash(&("change not made", status.code() as i32)),
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::blackboard::{RunStage, StatusReport};
+use super::blackboard::{NodeStatusReport, RunPhase};
 use super::faults::FaultScheduler;
 use super::world::World;
 use crate::plan::has_redis_workload;
@@ -16,53 +16,54 @@ const CLIENT_FINISH_TIMEOUT_MS: u64 = 90_000;
 /// How long the cluster may take, once fault injection stops, to finish all restarts and membership changes.
 const HEAL_TIMEOUT_MS: u64 = 120_000;
 const LIVENESS_PHASE_TIMEOUT_MS: u64 = 60_000;
-const COMPARISON_TIMEOUT_MS: u64 = 60_000;
+const COMPARISON_PHASE_TIMEOUT_MS: u64 = 60_000;
 /// How long the run continues at its end, so that the change feed can deliver its remaining events. It
 /// exceeds the client library's retry delay of two seconds.
-const FEED_DRAIN_MS: u64 = 4_000;
+const CHANGE_FEED_DRAIN_WAIT_MS: u64 = 4_000;
 
 /// Runs the startup, chaos, heal, liveness and comparison phases in order. Stops at the first invariant
 /// violation.
-pub(super) fn run(world: &mut World) -> Result<(), RunError> {
+pub(super) fn run_all_phases(world: &mut World) -> Result<(), RunError> {
     // Each region has one additional client, for the liveness phase.
     let expected_clients = usize::from(world.plan.shape.clients) + world.plan.shape.regions.len();
     let has_started = step_until(world, STARTUP_TIMEOUT_MS, |world| {
         let nodes = world.nodes();
-        let state = world.blackboard.state.lock();
+        let state = world.shared_state.progress.lock();
         nodes.iter().all(|node| node.state() == NodeState::Up)
             && state.active_member_count == nodes.len()
-            && state.clients_connected == expected_clients
-            && state.feeds_started == world.plan.shape.regions.len()
+            && state.connected_client_count == expected_clients
+            && state.connected_feed_client_count == world.plan.shape.regions.len()
     })?;
     if !has_started {
         return Err(RunError(format!("the cluster did not start: {}", describe_cluster(world))));
     }
-    run_chaos_and_heal(world)?;
+    run_chaos_and_heal_phases(world)?;
     if !world.recorder.has_violation() {
         verify_recovery(world)?;
     }
     Ok(())
 }
 
-fn run_chaos_and_heal(world: &mut World) -> Result<(), RunError> {
-    let started_us = world.now_us();
+fn run_chaos_and_heal_phases(world: &mut World) -> Result<(), RunError> {
+    let started_at_us = world.now_us();
     world.recorder.record(RunEvent::PhaseStarted(Phase::Chaos));
-    world.blackboard.stage.send_replace(RunStage::Chaos { started_us });
+    world.shared_state.phase.send_replace(RunPhase::Chaos { started_at_us });
     let mut faults = FaultScheduler::new(&world.plan);
-    let chaos_end_us = started_us + world.plan.chaos_ms * 1_000;
+    let chaos_end_us = started_at_us + world.plan.chaos_ms * 1_000;
     while world.now_us() < chaos_end_us && !world.recorder.has_violation() {
-        faults.tick(world, started_us)?;
+        faults.advance_faults(world, started_at_us)?;
         world.step()?;
     }
     world.recorder.record(RunEvent::PhaseStarted(Phase::Heal));
-    world.blackboard.stage.send_replace(RunStage::Heal);
-    faults.end_all(world);
+    world.shared_state.phase.send_replace(RunPhase::Heal);
+    faults.end_all_faults(world);
     let heal_deadline_us = world.now_us() + HEAL_TIMEOUT_MS * 1_000;
-    while !(world.recorder.has_violation() || faults.have_all_ended() && are_all_members_ready(world)) {
+    while !(world.recorder.has_violation() || faults.have_all_faults_ended() && are_all_members_ready(world))
+    {
         if world.now_us() > heal_deadline_us {
             return record_violation(world, "I17", "nodes did not all come back");
         }
-        faults.tick(world, started_us)?;
+        faults.advance_faults(world, started_at_us)?;
         world.step()?;
     }
     Ok(())
@@ -73,11 +74,11 @@ fn run_chaos_and_heal(world: &mut World) -> Result<(), RunError> {
 fn verify_recovery(world: &mut World) -> Result<(), RunError> {
     let clients = usize::from(world.plan.shape.clients);
     step_until(world, CLIENT_FINISH_TIMEOUT_MS, |world| {
-        world.blackboard.state.lock().clients_done == clients
+        world.shared_state.progress.lock().finished_client_count == clients
     })?;
     let redis_regions = if has_redis_workload(&world.plan) { world.plan.shape.regions.len() } else { 0 };
     step_until(world, CLIENT_FINISH_TIMEOUT_MS, |world| {
-        world.blackboard.state.lock().redis_regions_done == redis_regions
+        world.shared_state.progress.lock().regions_done_with_redis_workload == redis_regions
     })?;
     let healed_us = world.now_us();
     let converge_ms_max = world.plan.converge_ms_max;
@@ -85,16 +86,16 @@ fn verify_recovery(world: &mut World) -> Result<(), RunError> {
         // Deferred writes can have timestamps hours ahead, so such a run cannot converge in time. It ends
         // without a violation.
         if has_deferred_writes(world) {
-            world.recorder.record(RunEvent::WritesDeferred);
+            world.recorder.record(RunEvent::EndedEarlyWithDeferredWrites);
             return Ok(());
         }
         return record_violation(world, "I17", "replicas are not equal in time");
     }
     world.recorder.record(RunEvent::PhaseStarted(Phase::Liveness));
-    world.blackboard.stage.send_replace(RunStage::Liveness);
+    world.shared_state.phase.send_replace(RunPhase::Liveness);
     let regions = world.plan.shape.regions.len();
     if !step_until(world, LIVENESS_PHASE_TIMEOUT_MS, |world| {
-        world.blackboard.state.lock().liveness_regions_done == regions
+        world.shared_state.progress.lock().regions_done_with_liveness_check == regions
     })? {
         return record_violation(world, "I17", "new requests got no response");
     }
@@ -103,9 +104,9 @@ fn verify_recovery(world: &mut World) -> Result<(), RunError> {
         return record_violation(world, "I17", "replicas are not equal in time after fresh operations");
     }
     world.recorder.record(RunEvent::PhaseStarted(Phase::Comparison));
-    world.blackboard.stage.send_replace(RunStage::Comparison);
-    if !step_until(world, COMPARISON_TIMEOUT_MS, are_all_members_compared)? {
-        let unread = world.blackboard.state.lock().unread_sessions.clone();
+    world.shared_state.phase.send_replace(RunPhase::Comparison);
+    if !step_until(world, COMPARISON_PHASE_TIMEOUT_MS, is_comparison_complete_on_all_members)? {
+        let unread = world.shared_state.progress.lock().unread_sessions_by_node.clone();
         return record_violation(
             world,
             "I17",
@@ -114,11 +115,11 @@ fn verify_recovery(world: &mut World) -> Result<(), RunError> {
     }
     let has_browsers = world.plan.shape.redis_browsers > 0;
     let are_checked = |world: &World| {
-        let state = world.blackboard.state.lock();
-        (!has_browsers || state.redis_regions_checked == regions)
-            && state.redis_regions_compared == redis_regions
+        let state = world.shared_state.progress.lock();
+        (!has_browsers || state.regions_done_with_redis_logout_check == regions)
+            && state.regions_done_with_final_redis_reads == redis_regions
     };
-    if !step_until(world, COMPARISON_TIMEOUT_MS, are_checked)? {
+    if !step_until(world, COMPARISON_PHASE_TIMEOUT_MS, are_checked)? {
         return record_violation(world, "I17", "Redis clients got no response");
     }
     // The reads may have found corrupt records. Their repair changes the digests briefly, so wait for
@@ -127,7 +128,7 @@ fn verify_recovery(world: &mut World) -> Result<(), RunError> {
     if !step_until(world, converge_ms_max, |world| has_converged(world, compared_us, false))? {
         return record_violation(world, "I17", "replicas are not equal in time after every session was read");
     }
-    step_until(world, FEED_DRAIN_MS, |_| false)?;
+    step_until(world, CHANGE_FEED_DRAIN_WAIT_MS, |_| false)?;
     Ok(())
 }
 
@@ -151,7 +152,7 @@ fn step_until(
 }
 
 fn are_all_members_ready(world: &World) -> bool {
-    world.members().iter().all(|node| node.state() == NodeState::Up)
+    world.member_nodes().iter().all(|node| node.state() == NodeState::Up)
 }
 
 /// Returns whether all members are ready and have reported identical partition digests since `since_us`.
@@ -159,33 +160,33 @@ fn are_all_members_ready(world: &World) -> bool {
 /// If `require_records` is true, at least one member must also store a record. Pass `false` if all sessions
 /// may have expired.
 fn has_converged(world: &World, since_us: u64, require_records: bool) -> bool {
-    let members = world.members();
-    let state = world.blackboard.state.lock();
-    let reports: Option<Vec<&StatusReport>> =
-        members.iter().map(|node| state.reports.get(&node.id)).collect();
+    let members = world.member_nodes();
+    let state = world.shared_state.progress.lock();
+    let reports: Option<Vec<&NodeStatusReport>> =
+        members.iter().map(|node| state.status_reports_by_node.get(&node.id)).collect();
     let Some(reports) = reports else { return false };
     let mut digests: BTreeMap<u16, u128> = BTreeMap::new();
     let equal = |(partition, digest): (&u16, &u128)| *digests.entry(*partition).or_insert(*digest) == *digest;
     are_all_members_ready(world)
-        && reports.iter().all(|report| report.is_ready && report.received_us > since_us)
-        && reports.iter().flat_map(|report| &report.digests).all(equal)
-        && (!require_records || reports.iter().any(|report| report.records > 0))
+        && reports.iter().all(|report| report.is_ready && report.received_at_us > since_us)
+        && reports.iter().flat_map(|report| &report.digests_by_partition).all(equal)
+        && (!require_records || reports.iter().any(|report| report.record_count > 0))
 }
 
 /// Returns whether the final comparison of replicas has read every session on every member.
-fn are_all_members_compared(world: &World) -> bool {
-    let members = world.members();
-    let state = world.blackboard.state.lock();
+fn is_comparison_complete_on_all_members(world: &World) -> bool {
+    let members = world.member_nodes();
+    let state = world.shared_state.progress.lock();
     members.iter().all(|node| state.is_comparison_complete(node.id))
 }
 
 /// Returns whether any member is holding back replicated writes because their timestamps are too far ahead of
 /// its clock.
 fn has_deferred_writes(world: &World) -> bool {
-    let members = world.members();
-    let state = world.blackboard.state.lock();
-    let mut reports = members.iter().filter_map(|node| state.reports.get(&node.id));
-    reports.any(|report| report.deferred_bytes > 0)
+    let members = world.member_nodes();
+    let state = world.shared_state.progress.lock();
+    let mut reports = members.iter().filter_map(|node| state.status_reports_by_node.get(&node.id));
+    reports.any(|report| report.deferred_write_bytes > 0)
 }
 
 fn record_violation(world: &World, invariant: &'static str, summary: &str) -> Result<(), RunError> {
@@ -197,13 +198,17 @@ fn record_violation(world: &World, invariant: &'static str, summary: &str) -> Re
 /// Describes the nodes' states, the diverged partitions and the rejected membership changes, for error
 /// messages.
 fn describe_cluster(world: &World) -> String {
-    let state = world.blackboard.state.lock();
+    let state = world.shared_state.progress.lock();
     let mut by_digests: BTreeMap<(u16, u128), Vec<&str>> = BTreeMap::new();
     let nodes = world.nodes();
     let mut node_descriptions = Vec::new();
     for node in &nodes {
         node_descriptions.push(format!("{} {:?} {:?}", node.name, node.state(), node.process_state()));
-        for (partition, digest) in state.reports.get(&node.id).into_iter().flat_map(|report| &report.digests)
+        for (partition, digest) in state
+            .status_reports_by_node
+            .get(&node.id)
+            .into_iter()
+            .flat_map(|report| &report.digests_by_partition)
         {
             by_digests.entry((*partition, *digest)).or_default().push(&node.name);
         }
@@ -216,6 +221,6 @@ fn describe_cluster(world: &World) -> String {
     format!(
         "{}; partitions that differ: {unequal:?}; rejected changes: {:?}",
         node_descriptions.join(", "),
-        state.change_rejections
+        state.membership_change_rejections
     )
 }

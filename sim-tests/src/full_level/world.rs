@@ -11,13 +11,13 @@ use sojourn_node::store::{Crash, SimDisk};
 use tokio::sync::{mpsc, watch};
 use turmoil::Sim;
 
-use super::blackboard::Blackboard;
+use super::blackboard::SharedRunState;
 use super::certificates::{CLIENT_NAME, ClusterCa};
 use super::clients::{self, ClientContext, unauthorized};
 use super::config::node_config;
 use super::node::{ProcessState, SimNode};
 use super::observer;
-use crate::env::{DirectedLink, DiskLatency, Freezer, HostClock, HostId, NetworkFaultLayer};
+use crate::env::{DirectedLink, DiskLatencyModel, HostClock, HostFreezer, HostId, NetworkFaultLayer};
 use crate::interpose;
 use crate::plan::{LatencyRange, NodeId, Plan};
 use crate::record::{DiskLoss, NodeState, RunEvent, SharedRecorder};
@@ -25,19 +25,19 @@ use crate::run::RunError;
 
 /// The simulated time that passes in one simulation step. A message arrives in the first step after its
 /// latency has elapsed.
-const TICK: Duration = Duration::from_millis(5);
+const STEP_DURATION: Duration = Duration::from_millis(5);
 /// How long the simulated process supervisor waits before it restarts a node that exited.
 const SUPERVISOR_RESTART_DELAY_US: u64 = 2_000_000;
 /// The maximum number of TCP segments in flight on one connection.
-const SEGMENTS_MAX: usize = 4_096;
+const IN_FLIGHT_TCP_SEGMENTS_MAX: usize = 4_096;
 
 /// Whether a node is configured with this cluster's secret key, or with the key of a different cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClusterKeyChoice {
     /// The key of this cluster.
-    Correct,
+    ThisCluster,
     /// The key of a different cluster.
-    Foreign,
+    OtherCluster,
 }
 
 /// A simulation of whole nodes and clients: the `turmoil` network simulator, its hosts and their shared
@@ -46,18 +46,18 @@ pub(super) struct World {
     pub(super) plan: Arc<Plan>,
     pub(super) recorder: SharedRecorder,
     pub(super) fault_layer: NetworkFaultLayer,
-    pub(super) blackboard: Arc<Blackboard>,
+    pub(super) shared_state: Arc<SharedRunState>,
     nodes: Arc<Mutex<Vec<Arc<SimNode>>>>,
     /// The name and region index of each host, indexed by `HostId`. The observer's host, which monitors all
     /// nodes, has no region.
-    hosts: Vec<(String, Option<usize>)>,
+    host_names_and_regions: Vec<(String, Option<usize>)>,
     /// The nodes that an active fault has reserved for its exclusive use. Other faults skip these nodes.
-    pub(super) claimed_nodes: BTreeSet<NodeId>,
+    pub(super) nodes_reserved_by_faults: BTreeSet<NodeId>,
     /// The links between hosts on which the network simulator currently drops all messages.
     partitioned_links: BTreeSet<DirectedLink>,
-    observer_sender: mpsc::UnboundedSender<Arc<SimNode>>,
+    new_node_sender: mpsc::UnboundedSender<Arc<SimNode>>,
     ca: ClusterCa,
-    sim: Sim<'static>,
+    turmoil_sim: Sim<'static>,
 }
 
 impl World {
@@ -65,58 +65,58 @@ impl World {
     /// monitors all nodes.
     pub(super) fn new(plan: Arc<Plan>, recorder: SharedRecorder) -> Result<Self, RunError> {
         let ca = ClusterCa::new().map_err(|error| RunError(error.to_string()))?;
-        let sim = turmoil::Builder::new()
+        let turmoil_sim = turmoil::Builder::new()
             .rng_seed(plan.seed)
             .epoch(std::time::UNIX_EPOCH + Duration::from_millis(crate::record::START_UNIX_MS))
             .simulation_duration(Duration::MAX)
-            .tick_duration(TICK)
-            .tcp_capacity(SEGMENTS_MAX)
+            .tick_duration(STEP_DURATION)
+            .tcp_capacity(IN_FLIGHT_TCP_SEGMENTS_MAX)
             .build();
-        let (observer_sender, observer_receiver) = mpsc::unbounded_channel();
+        let (new_node_sender, observer_receiver) = mpsc::unbounded_channel();
         let tls = [CLIENT_NAME, unauthorized::UNAUTHORIZED_CLIENT_NAME]
             .map(|name| ca.issue_client_certificate(name));
         let [client, unauthorized] = tls.map(|tls| tls.map_err(|error| RunError(error.to_string())));
         let tls = (client?, unauthorized?);
         let mut world = Self {
             fault_layer: NetworkFaultLayer::new(recorder.clone(), plan.seed ^ 0x3172_6500),
-            blackboard: Arc::new(Blackboard::new(plan.shape.sessions)),
+            shared_state: Arc::new(SharedRunState::new(plan.shape.sessions)),
             nodes: Arc::default(),
-            hosts: Vec::new(),
-            claimed_nodes: BTreeSet::new(),
+            host_names_and_regions: Vec::new(),
+            nodes_reserved_by_faults: BTreeSet::new(),
             partitioned_links: BTreeSet::new(),
             plan,
             recorder,
-            observer_sender,
+            new_node_sender,
             ca,
-            sim,
+            turmoil_sim,
         };
-        world.add_observer(observer_receiver);
+        world.add_observer_host(observer_receiver);
         let placed: Vec<_> = world.plan.shape.nodes_with_regions().collect();
         for (_, region) in placed {
             let number = world.nodes_in_region(region).len() + 1;
             let name = format!("{}-{number}", world.region_name(region));
-            world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::Correct)?;
+            world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::ThisCluster)?;
         }
         for region in 0..world.plan.shape.regions.len() {
-            world.add_clients(region, &tls);
+            world.add_client_host(region, &tls);
         }
         Ok(world)
     }
 
     /// Advances simulated time by `STEP_DURATION`, and cleans up after nodes whose process has exited.
     pub(super) fn step(&mut self) -> Result<(), RunError> {
-        self.sync_partitions();
-        self.sim.step().map_err(|error| RunError(format!("a simulated host failed: {error}")))?;
-        let now_us = u64::try_from(self.sim.elapsed().as_micros()).unwrap_or(u64::MAX);
+        self.apply_network_partitions();
+        self.turmoil_sim.step().map_err(|error| RunError(format!("a simulated host failed: {error}")))?;
+        let now_us = u64::try_from(self.turmoil_sim.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.recorder.set_now_us(now_us);
-        interpose::set_now_us(now_us);
+        interpose::set_simulated_time_us(now_us);
         for node in self.nodes() {
-            if matches!(node.process_state(), ProcessState::Stopped | ProcessState::Failed(_))
-                && self.sim.is_host_running(node.name.as_str())
+            if matches!(node.process_state(), ProcessState::StoppedGracefully | ProcessState::Failed(_))
+                && self.turmoil_sim.is_host_running(node.name.as_str())
             {
                 // The process has exited. The OS closes its connections and keeps the data that it wrote.
                 self.kill_process(&node);
-                node.set_state(if node.process_state() == ProcessState::Stopped {
+                node.set_state(if node.process_state() == ProcessState::StoppedGracefully {
                     NodeState::Down
                 } else {
                     NodeState::Exited
@@ -140,7 +140,7 @@ impl World {
     }
 
     pub(super) fn nodes_in_region(&self, region: usize) -> Vec<Arc<SimNode>> {
-        self.nodes().into_iter().filter(|node| node.region == region).collect()
+        self.nodes().into_iter().filter(|node| node.region_index == region).collect()
     }
 
     pub(super) fn region_name(&self, region: usize) -> String {
@@ -148,25 +148,25 @@ impl World {
     }
 
     /// Returns all nodes except those that were removed from the cluster.
-    pub(super) fn members(&self) -> Vec<Arc<SimNode>> {
+    pub(super) fn member_nodes(&self) -> Vec<Arc<SimNode>> {
         self.nodes().into_iter().filter(|node| node.state() != NodeState::Removed).collect()
     }
 
     /// Returns the ID and region index of every host that runs a node or clients.
     pub(super) fn hosts_with_regions(&self) -> Vec<(HostId, usize)> {
-        let hosts = (0..).zip(&self.hosts);
+        let hosts = (0..).zip(&self.host_names_and_regions);
         hosts.filter_map(|(number, (_, region))| Some((HostId(number), (*region)?))).collect()
     }
 
     pub(super) fn all_hosts(&self) -> Vec<HostId> {
-        (0..).zip(&self.hosts).map(|(number, _)| HostId(number)).collect()
+        (0..).zip(&self.host_names_and_regions).map(|(number, _)| HostId(number)).collect()
     }
 
     /// Adds a node and starts it immediately.
     pub(super) fn add_node(
         &mut self,
         name: String,
-        region: usize,
+        region_index: usize,
         disk: SimDisk,
         key: ClusterKeyChoice,
     ) -> Result<NodeId, RunError> {
@@ -186,30 +186,30 @@ impl World {
             seeds
         };
         let shape = &self.plan.shape;
-        let region_name = self.region_name(region);
+        let region_name = self.region_name(region_index);
         let mut config = node_config(&self.plan, &self.ca, (&name, &region_name), &bootstrap_node, &seeds)?;
         config.node.zone = self.plan.zone_name(id);
-        if key == ClusterKeyChoice::Foreign {
-            config.keys.cluster_key_file = self.ca.foreign_key_file();
+        if key == ClusterKeyChoice::OtherCluster {
+            config.keys.cluster_key_file = self.ca.foreign_cluster_key_file();
         }
-        let seed = self.plan.seed ^ (u64::from(id.0) + 1).wrapping_mul(0xd6e8_feb8_6659_fd93);
+        let rng_seed = self.plan.seed ^ (u64::from(id.0) + 1).wrapping_mul(0xd6e8_feb8_6659_fd93);
         let offset_ms = shape.clock_offsets_ms.get(usize::from(id.0)).copied().unwrap_or(0);
         let node = Arc::new(SimNode {
             id,
-            host: HostId(u16::try_from(self.hosts.len()).unwrap_or(u16::MAX)),
-            region,
+            host: HostId(u16::try_from(self.host_names_and_regions.len()).unwrap_or(u16::MAX)),
+            region_index,
             clock: HostClock::new(self.recorder.clone(), offset_ms),
-            planned_offset_ms: offset_ms,
+            planned_clock_offset_ms: offset_ms,
             exited_at_us: Default::default(),
             disk: Mutex::new(disk),
-            disk_latency: DiskLatency::new(shape.sync_us, seed ^ 0xd15c),
-            freezer: Arc::new(Freezer::default()),
+            disk_latency: DiskLatencyModel::new(shape.sync_us, rng_seed ^ 0xd15c),
+            freezer: Arc::new(HostFreezer::default()),
             disk_error_count: Arc::default(),
             config,
-            seed,
+            rng_seed,
             start_count: Default::default(),
             process_state: Mutex::new(ProcessState::Running),
-            state: Mutex::new(NodeState::Down),
+            recorded_state: Mutex::new(NodeState::Down),
             shutdown_sender: watch::Sender::new(0),
             recorder: self.recorder.clone(),
             fault_layer: self.fault_layer.clone(),
@@ -218,16 +218,16 @@ impl World {
         self.nodes.lock().push(node.clone());
         node.set_state(NodeState::Unready);
         let hosted_node = node.clone();
-        self.sim.host(name.as_str(), move || {
+        self.turmoil_sim.host(name.as_str(), move || {
             let hosted_node = hosted_node.clone();
             async move {
                 hosted_node.run().await;
                 Ok(())
             }
         });
-        self.join_network(name, Some(region));
+        self.connect_host_to_network(name, Some(region_index));
         // The send cannot fail, because the observer lives as long as the simulation.
-        let _ = self.observer_sender.send(node);
+        let _ = self.new_node_sender.send(node);
         Ok(id)
     }
 
@@ -236,7 +236,7 @@ impl World {
         self.kill_process(node);
         *node.process_state.lock() = ProcessState::Running;
         node.set_state(NodeState::Unready);
-        self.sim.bounce(node.name.as_str());
+        self.turmoil_sim.bounce(node.name.as_str());
     }
 
     /// Restarts the nodes that exited with an error, as a process supervisor would. Skips the nodes that an
@@ -247,7 +247,7 @@ impl World {
         };
         let failed = |node: &Arc<SimNode>| {
             node.state() == NodeState::Exited
-                && !self.claimed_nodes.contains(&node.id)
+                && !self.nodes_reserved_by_faults.contains(&node.id)
                 && has_delay_elapsed(node)
         };
         let failed: Vec<_> = self.nodes().into_iter().filter(failed).collect();
@@ -256,12 +256,12 @@ impl World {
 
     /// Simulates a power loss. The node's peers are not notified, and unsynced data is lost.
     pub(super) fn cut_power(&mut self, node: &SimNode, crash: Crash) {
-        self.crash_silently(node);
+        self.crash_node_silently(node);
         *node.process_state.lock() = ProcessState::PoweredOff;
         node.freezer.set_frozen(false);
         node.disk.lock().crash(crash);
         node.set_state(NodeState::Down);
-        self.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::Unsynced });
+        self.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::UnsyncedWrites });
     }
 
     /// Stops a node's tasks and resets its connections, as the OS does when a process exits.
@@ -273,20 +273,24 @@ impl World {
         for host in self.all_hosts() {
             self.fault_layer.reset_connections(node.host, host);
         }
-        self.crash_silently(node);
+        self.crash_node_silently(node);
     }
 
     /// Stops a node's tasks without its peers noticing. To do so, briefly partitions the node from all other
     /// hosts.
-    fn crash_silently(&mut self, node: &SimNode) {
-        let others: Vec<String> =
-            self.hosts.iter().filter(|(name, _)| *name != node.name).map(|(name, _)| name.clone()).collect();
+    fn crash_node_silently(&mut self, node: &SimNode) {
+        let others: Vec<String> = self
+            .host_names_and_regions
+            .iter()
+            .filter(|(name, _)| *name != node.name)
+            .map(|(name, _)| name.clone())
+            .collect();
         for other in &others {
-            self.sim.partition(node.name.as_str(), other.as_str());
+            self.turmoil_sim.partition(node.name.as_str(), other.as_str());
         }
-        self.sim.crash(node.name.as_str());
+        self.turmoil_sim.crash(node.name.as_str());
         for other in &others {
-            self.sim.repair(node.name.as_str(), other.as_str());
+            self.turmoil_sim.repair(node.name.as_str(), other.as_str());
         }
         // The repairs above also healed the network partitions of active faults. Forget those links, so that
         // the next step partitions them again.
@@ -312,10 +316,10 @@ impl World {
             .collect()
     }
 
-    fn add_observer(&mut self, nodes: mpsc::UnboundedReceiver<Arc<SimNode>>) {
-        let blackboard = self.blackboard.clone();
+    fn add_observer_host(&mut self, nodes: mpsc::UnboundedReceiver<Arc<SimNode>>) {
+        let blackboard = self.shared_state.clone();
         let nodes = Arc::new(Mutex::new(Some(nodes)));
-        self.sim.host(observer::OBSERVER_HOST, move || {
+        self.turmoil_sim.host(observer::OBSERVER_HOST, move || {
             let blackboard = blackboard.clone();
             let nodes = nodes.lock().take();
             async move {
@@ -325,37 +329,37 @@ impl World {
                 Ok(())
             }
         });
-        self.join_network(observer::OBSERVER_HOST.to_owned(), None);
+        self.connect_host_to_network(observer::OBSERVER_HOST.to_owned(), None);
     }
 
-    fn add_clients(&mut self, region: usize, (tls, unauthorized_tls): &(TlsConfig, TlsConfig)) {
+    fn add_client_host(&mut self, region_index: usize, (tls, unauthorized_tls): &(TlsConfig, TlsConfig)) {
         let clients = ClientContext {
             plan: self.plan.clone(),
             recorder: self.recorder.clone(),
             fault_layer: self.fault_layer.clone(),
-            blackboard: self.blackboard.clone(),
+            shared_state: self.shared_state.clone(),
             tls: tls.clone(),
             unauthorized_tls: unauthorized_tls.clone(),
-            region,
+            region_index,
             nodes: self.nodes.clone(),
         };
-        let name = clients::client_host_name(&self.region_name(region));
-        self.sim.host(name.as_str(), move || {
+        let name = clients::client_host_name(&self.region_name(region_index));
+        self.turmoil_sim.host(name.as_str(), move || {
             let clients = clients.clone();
             async move {
-                clients.run().await;
+                clients.run_all_clients().await;
                 Ok(())
             }
         });
-        self.join_network(name, Some(region));
+        self.connect_host_to_network(name, Some(region_index));
     }
 
     /// Registers a new host with the `NetworkFaultLayer`, and sets its latency to all other hosts. The host
     /// must already have been added to the network simulator.
-    fn join_network(&mut self, name: String, region: Option<usize>) {
-        let id = self.fault_layer.add_host(self.sim.lookup(name.as_str()));
-        self.hosts.push((name, region));
-        for (other, (_, other_region)) in (0..id.0).map(HostId).zip(self.hosts.clone()) {
+    fn connect_host_to_network(&mut self, name: String, region: Option<usize>) {
+        let id = self.fault_layer.add_host(self.turmoil_sim.lookup(name.as_str()));
+        self.host_names_and_regions.push((name, region));
+        for (other, (_, other_region)) in (0..id.0).map(HostId).zip(self.host_names_and_regions.clone()) {
             let is_local = region.is_none() || other_region.is_none() || region == other_region;
             let latency = if is_local { self.plan.shape.lan } else { self.plan.shape.wan };
             self.set_latency(other, id, latency, 0);
@@ -365,29 +369,29 @@ impl World {
     fn set_latency(&self, a: HostId, b: HostId, latency: LatencyRange, extra_ms: u64) {
         let (Some(a), Some(b)) = (self.host_name(a), self.host_name(b)) else { return };
         let us = |us| Duration::from_micros(us) + Duration::from_millis(extra_ms);
-        self.sim.set_link_latency(a, b, us(latency.us_min));
-        self.sim.set_link_max_message_latency(a, b, us(latency.us_max.max(latency.us_min)));
+        self.turmoil_sim.set_link_latency(a, b, us(latency.us_min));
+        self.turmoil_sim.set_link_max_message_latency(a, b, us(latency.us_max.max(latency.us_min)));
     }
 
     fn host_name(&self, host: HostId) -> Option<&str> {
-        self.hosts.get(usize::from(host.0)).map(|(name, _)| name.as_str())
+        self.host_names_and_regions.get(usize::from(host.0)).map(|(name, _)| name.as_str())
     }
 
     /// Creates and heals network partitions in the network simulator, so that it drops messages on exactly
     /// the links that the active faults require.
-    fn sync_partitions(&mut self) {
-        let wanted = self.fault_layer.dropping_links();
+    fn apply_network_partitions(&mut self) {
+        let wanted = self.fault_layer.links_dropping_messages();
         if wanted == self.partitioned_links {
             return;
         }
         for (from, to) in self.partitioned_links.difference(&wanted) {
             if let (Some(from), Some(to)) = (self.host_name(*from), self.host_name(*to)) {
-                self.sim.repair_oneway(from, to);
+                self.turmoil_sim.repair_oneway(from, to);
             }
         }
         for (from, to) in wanted.difference(&self.partitioned_links) {
             if let (Some(from), Some(to)) = (self.host_name(*from), self.host_name(*to)) {
-                self.sim.partition_oneway(from, to);
+                self.turmoil_sim.partition_oneway(from, to);
             }
         }
         self.partitioned_links = wanted;

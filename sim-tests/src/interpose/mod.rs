@@ -25,7 +25,7 @@ thread_local! {
 /// # Errors
 /// Returns an error if libc's functions cannot be intercepted on this platform, because runs would not be
 /// reproducible.
-pub(crate) fn activate(seed: u64) -> Result<(), String> {
+pub(crate) fn intercept_time_and_randomness(seed: u64) -> Result<(), String> {
     ACTIVE.set(true);
     GENERATOR.set(seed);
     NOW_US.set(0);
@@ -40,12 +40,12 @@ pub(crate) fn activate(seed: u64) -> Result<(), String> {
 
 /// Sets the simulated time that libc's clock returns on this thread, in microseconds since the start of the
 /// simulation.
-pub(crate) fn set_now_us(now_us: u64) {
+pub(crate) fn set_simulated_time_us(now_us: u64) {
     NOW_US.set(now_us);
 }
 
 /// Runs `work` with randomness that depends only on `seed`. The thread's own random sequence is not affected.
-pub(crate) fn with_seed<T>(seed: u64, work: impl FnOnce() -> T) -> T {
+pub(crate) fn with_seeded_randomness<T>(seed: u64, work: impl FnOnce() -> T) -> T {
     let active = ACTIVE.replace(true);
     let generator = GENERATOR.replace(seed);
     let result = work();
@@ -55,19 +55,19 @@ pub(crate) fn with_seed<T>(seed: u64, work: impl FnOnce() -> T) -> T {
 }
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-fn is_active() -> bool {
+fn is_intercepting() -> bool {
     ACTIVE.get()
 }
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-fn unix_time_us() -> u64 {
+fn simulated_unix_time_us() -> u64 {
     START_UNIX_MS * 1_000 + NOW_US.get()
 }
 
 /// Returns this thread's next seeded random number. It uses SplitMix64, because that algorithm works with any
 /// seed and needs no setup.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-fn next_u64() -> u64 {
+fn next_random_u64() -> u64 {
     let state = GENERATOR.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
     GENERATOR.set(state);
     let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

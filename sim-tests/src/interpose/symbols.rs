@@ -8,15 +8,15 @@
 use std::ffi::{CStr, c_int, c_long, c_uint, c_void};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::{is_active, next_u64, unix_time_us};
+use super::{is_intercepting, next_random_u64, simulated_unix_time_us};
 
-type ClockGettime = unsafe extern "C" fn(libc::clockid_t, *mut libc::timespec) -> c_int;
-type Getrandom = unsafe extern "C" fn(*mut c_void, usize, c_uint) -> isize;
-type Syscall = unsafe extern "C" fn(c_long, c_long, c_long, c_long, c_long, c_long, c_long) -> c_long;
+type ClockGettimeFn = unsafe extern "C" fn(libc::clockid_t, *mut libc::timespec) -> c_int;
+type GetrandomFn = unsafe extern "C" fn(*mut c_void, usize, c_uint) -> isize;
+type SyscallFn = unsafe extern "C" fn(c_long, c_long, c_long, c_long, c_long, c_long, c_long) -> c_long;
 
-static LIBC_CLOCK_GETTIME: AtomicUsize = AtomicUsize::new(0);
-static LIBC_GETRANDOM: AtomicUsize = AtomicUsize::new(0);
-static LIBC_SYSCALL: AtomicUsize = AtomicUsize::new(0);
+static LIBC_CLOCK_GETTIME_ADDRESS: AtomicUsize = AtomicUsize::new(0);
+static LIBC_GETRANDOM_ADDRESS: AtomicUsize = AtomicUsize::new(0);
+static LIBC_SYSCALL_ADDRESS: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns the address of the libc function `name`, bypassing this binary's override of it. Caches the
 /// address in `cache`.
@@ -37,7 +37,7 @@ fn resolve_libc_symbol(cache: &AtomicUsize, name: &CStr) -> usize {
 
 fn fill_with_seeded_bytes(buffer: *mut c_void, length: usize) {
     for offset in (0..length).step_by(8) {
-        let bytes = next_u64().to_le_bytes();
+        let bytes = next_random_u64().to_le_bytes();
         let count = (length - offset).min(8);
         // SAFETY: The caller provides `length` writable bytes at `buffer`, and `offset + count <= length`.
         unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), buffer.cast::<u8>().add(offset), count) };
@@ -47,13 +47,13 @@ fn fill_with_seeded_bytes(buffer: *mut c_void, length: usize) {
 /// Overrides `getrandom(2)` to return seeded bytes inside a simulation.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> isize {
-    if is_active() {
+    if is_intercepting() {
         fill_with_seeded_bytes(buffer, length);
         return length as isize;
     }
     // SAFETY: libc's `getrandom` has this signature, and receives the caller's arguments unchanged.
     unsafe {
-        std::mem::transmute::<usize, Getrandom>(resolve_libc_symbol(&LIBC_GETRANDOM, c"getrandom"))(
+        std::mem::transmute::<usize, GetrandomFn>(resolve_libc_symbol(&LIBC_GETRANDOM_ADDRESS, c"getrandom"))(
             buffer, length, flags,
         )
     }
@@ -80,14 +80,14 @@ unsafe extern "C" fn syscall(
     e: c_long,
     f: c_long,
 ) -> c_long {
-    if number == libc::SYS_getrandom && is_active() {
+    if number == libc::SYS_getrandom && is_intercepting() {
         fill_with_seeded_bytes(a as *mut c_void, b as usize);
         return b;
     }
     // SAFETY: libc's `syscall` passes up to seven words to the kernel, which ignores those that the caller
     // did not supply.
     unsafe {
-        std::mem::transmute::<usize, Syscall>(resolve_libc_symbol(&LIBC_SYSCALL, c"syscall"))(
+        std::mem::transmute::<usize, SyscallFn>(resolve_libc_symbol(&LIBC_SYSCALL_ADDRESS, c"syscall"))(
             number, a, b, c, d, e, f,
         )
     }
@@ -96,8 +96,8 @@ unsafe extern "C" fn syscall(
 /// Overrides `clock_gettime(2)`. Inside a simulation, every clock ID returns the same simulated time.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
-    if is_active() {
-        let now_us = unix_time_us();
+    if is_intercepting() {
+        let now_us = simulated_unix_time_us();
         // SAFETY: The caller provides a valid pointer to a `timespec`.
         unsafe {
             (*time).tv_sec = (now_us / 1_000_000) as libc::time_t;
@@ -107,8 +107,9 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
     }
     // SAFETY: libc's `clock_gettime` has this signature, and receives the caller's arguments unchanged.
     unsafe {
-        std::mem::transmute::<usize, ClockGettime>(resolve_libc_symbol(&LIBC_CLOCK_GETTIME, c"clock_gettime"))(
-            clock, time,
-        )
+        std::mem::transmute::<usize, ClockGettimeFn>(resolve_libc_symbol(
+            &LIBC_CLOCK_GETTIME_ADDRESS,
+            c"clock_gettime",
+        ))(clock, time)
     }
 }

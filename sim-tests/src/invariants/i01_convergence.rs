@@ -12,50 +12,57 @@ use crate::record::{LOST_RECORD_HASH, NodeSample, NodeState, ObservedState, Phas
 ///
 /// Replicas may differ in the records of expired sessions, because each node deletes those independently.
 #[derive(Default)]
-pub(crate) struct Convergence {
+pub(crate) struct ConvergenceInvariant {
     /// The latest status snapshot of each node during the final comparison of replicas, with its time in
     /// microseconds.
-    samples: BTreeMap<NodeId, (u64, NodeSample)>,
+    final_node_samples: BTreeMap<NodeId, (u64, NodeSample)>,
 }
 
-impl Invariant for Convergence {
+impl Invariant for ConvergenceInvariant {
     fn id(&self) -> &'static str {
         "I1"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::NodeSampled { node, sample } if oracle.phase() == Phase::Comparison => {
-                self.samples.insert(*node, (at_us, sample.clone()));
+                self.final_node_samples.insert(*node, (at_us, sample.clone()));
             }
             RunEvent::NodeStateChanged { node, state: NodeState::Removed } => {
-                self.samples.remove(node);
+                self.final_node_samples.remove(node);
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
-        self.check_states_match(oracle)?;
-        if let Some(at_us) = self.samples.values().map(|(at_us, _)| *at_us).max() {
-            let may_change =
-                |session| may_be_removed(oracle, session, at_us) || may_lapse(oracle, session, at_us);
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
+        self.check_session_states_match(oracle)?;
+        if let Some(at_us) = self.final_node_samples.values().map(|(at_us, _)| *at_us).max() {
+            let may_change = |session| {
+                may_record_be_deleted(oracle, session, at_us)
+                    || may_idle_out_during_comparison(oracle, session, at_us)
+            };
             // Nodes delete and lapse records independently, so digests are comparable only while no record
             // may change.
-            if !oracle.sessions().filter(|session| may_exist(oracle, *session)).any(may_change) {
+            if !oracle
+                .requested_sessions()
+                .filter(|session| may_session_exist(oracle, *session))
+                .any(may_change)
+            {
                 self.check_digests_match()?;
             }
-            self.check_not_all_empty(oracle, at_us)?;
+            self.check_replicas_not_all_empty(oracle, at_us)?;
         }
         Ok(())
     }
 }
 
-impl Convergence {
-    fn check_states_match(&self, oracle: &Oracle) -> Result<(), String> {
+impl ConvergenceInvariant {
+    fn check_session_states_match(&self, oracle: &Oracle) -> Result<(), String> {
         let mut states: BTreeMap<SessionId, (NodeId, u128)> = BTreeMap::new();
-        let is_complete = |observed: &ObservedState, hash| hash != 0 && *observed != ObservedState::Partial;
+        let is_complete =
+            |observed: &ObservedState, hash| hash != 0 && *observed != ObservedState::IncompleteRecord;
         // An incomplete record can be repaired only if some replica still has the complete record.
         let complete_sessions: BTreeSet<SessionId> = oracle
             .final_probes()
@@ -74,12 +81,13 @@ impl Convergence {
             if first_hash != hash {
                 return Err(format!("{first} and {node} store different states of {session}"));
             }
-            if *observed == ObservedState::Partial && complete_sessions.contains(&session) {
+            if *observed == ObservedState::IncompleteRecord && complete_sessions.contains(&session) {
                 return Err(format!("{node} still has an incomplete record of {session}"));
             }
         }
-        let is_loss_marker =
-            |observed: &ObservedState, hash| *observed == ObservedState::Partial && hash == LOST_RECORD_HASH;
+        let is_loss_marker = |observed: &ObservedState, hash| {
+            *observed == ObservedState::IncompleteRecord && hash == LOST_RECORD_HASH
+        };
         for (session, node, _, _, _) in
             oracle.final_probes().filter(|(.., observed, hash)| is_loss_marker(observed, *hash))
         {
@@ -94,8 +102,8 @@ impl Convergence {
 
     fn check_digests_match(&self) -> Result<(), String> {
         let mut digests: BTreeMap<u16, (NodeId, u128)> = BTreeMap::new();
-        for (node, (_, sample)) in &self.samples {
-            for (partition, digest) in &sample.digests {
+        for (node, (_, sample)) in &self.final_node_samples {
+            for (partition, digest) in &sample.digests_by_partition {
                 let (first, first_digest) = *digests.entry(*partition).or_insert((*node, *digest));
                 if first_digest != *digest {
                     return Err(format!(
@@ -109,15 +117,15 @@ impl Convergence {
 
     /// Fails if no node stores any record although some session must exist. Without this check, empty
     /// replicas would pass as converged.
-    fn check_not_all_empty(&self, oracle: &Oracle, at_us: u64) -> Result<(), String> {
-        if self.samples.values().any(|(_, sample)| sample.records > 0) {
+    fn check_replicas_not_all_empty(&self, oracle: &Oracle, at_us: u64) -> Result<(), String> {
+        if self.final_node_samples.values().any(|(_, sample)| sample.record_count > 0) {
             return Ok(());
         }
         let must_exist = |session: &SessionId| {
             is_creation_durable(oracle, *session)
                 && oracle.absolute_deadline_us_min(*session).is_some_and(|deadline_us| at_us < deadline_us)
         };
-        match oracle.sessions().find(must_exist) {
+        match oracle.requested_sessions().find(must_exist) {
             Some(session) => Err(format!("no node stores any record, but {session} must exist")),
             None => Ok(()),
         }
@@ -125,16 +133,16 @@ impl Convergence {
 }
 
 fn is_creation_durable(oracle: &Oracle, session: SessionId) -> bool {
-    oracle.create_requests(session).into_iter().any(|create| oracle.must_survive(create))
+    oracle.create_requests(session).into_iter().any(|create| oracle.must_write_survive(create))
 }
 
 /// Returns whether a session may ever have existed, which requires a create request that was not rejected.
-fn may_exist(oracle: &Oracle, session: SessionId) -> bool {
+fn may_session_exist(oracle: &Oracle, session: SessionId) -> bool {
     !oracle.create_requests(session).is_empty()
 }
 
 /// Returns whether a node with a healthy clock may have deleted the session's record by `at_us`.
-fn may_be_removed(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
+fn may_record_be_deleted(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
     let shape = &oracle.plan().shape;
     let margin_us = 1_000 * shape.removal_margin_ms;
     oracle.absolute_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us + margin_us)
@@ -145,7 +153,7 @@ fn may_be_removed(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
 ///
 /// This is possible only in full-level simulations, which inspect the nodes one at a time. There, invariant
 /// I17 checks that all replicas were equal at some point.
-fn may_lapse(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
+fn may_idle_out_during_comparison(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
     oracle.plan().level == Level::Full
         && oracle.idle_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us)
 }
@@ -157,17 +165,25 @@ mod tests {
     use crate::plan::{Action, PlannedOperation};
     use crate::record::{Rejection, RequestResult};
 
-    fn run_in_comparison_phase() -> TestRun<Convergence> {
-        let mut run = TestRun::new(Convergence::default()).with_operations(&[default_op(Action::Create)]);
+    fn run_in_comparison_phase() -> TestRun<ConvergenceInvariant> {
+        let mut run =
+            TestRun::new(ConvergenceInvariant::default()).with_operations(&[default_op(Action::Create)]);
         run.ack_write(0, NODES[0]).advance_ms(1_000).enter_phase(Phase::Comparison);
         run
     }
 
     fn sample_with_digest(digest: u128) -> NodeSample {
-        NodeSample { digests: [(0, digest)].into(), records: u64::from(digest > 0), ..NodeSample::default() }
+        NodeSample {
+            digests_by_partition: [(0, digest)].into(),
+            record_count: u64::from(digest > 0),
+            ..NodeSample::default()
+        }
     }
 
-    fn finish_with_digests(run: &mut TestRun<Convergence>, digests: [u128; 2]) -> Result<(), String> {
+    fn finish_with_digests(
+        run: &mut TestRun<ConvergenceInvariant>,
+        digests: [u128; 2],
+    ) -> Result<(), String> {
         for (node, digest) in NODES.into_iter().zip(digests) {
             run.record(RunEvent::NodeSampled { node, sample: sample_with_digest(digest) })?;
         }
@@ -211,11 +227,11 @@ mod tests {
     #[test]
     fn rejects_pending_repair_of_record_deleted_elsewhere() {
         let mut run = run_in_comparison_phase();
-        run.probe(NODES[0], ObservedState::Partial, LOST_RECORD_HASH).unwrap();
+        run.probe(NODES[0], ObservedState::IncompleteRecord, LOST_RECORD_HASH).unwrap();
         assert_eq!(run.finish(), Ok(()));
         run.probe(NODES[1], ObservedState::Absent, 0).unwrap();
         assert!(run.finish().unwrap_err().contains("still waiting"));
-        run.probe(NODES[0], ObservedState::Partial, 7).unwrap();
+        run.probe(NODES[0], ObservedState::IncompleteRecord, 7).unwrap();
         assert_eq!(run.finish(), Ok(()), "a part is removed like a whole");
     }
 
@@ -232,10 +248,10 @@ mod tests {
     fn rejected_create_does_not_excuse_digest_mismatch() {
         let other = PlannedOperation { session: SessionId(1), ..default_op(Action::Create) };
         for (result, is_violation) in
-            [(RequestResult::Rejected(Rejection::Unavailable), true), (RequestResult::Unknown, false)]
+            [(RequestResult::Rejected(Rejection::Unavailable), true), (RequestResult::OutcomeUnknown, false)]
         {
-            let mut run =
-                TestRun::new(Convergence::default()).with_operations(&[default_op(Action::Create), other]);
+            let mut run = TestRun::new(ConvergenceInvariant::default())
+                .with_operations(&[default_op(Action::Create), other]);
             run.execute(1, result.clone()).unwrap();
             run.advance_ms(3_600_000 + 1_000).ack_write(0, NODES[0]).enter_phase(Phase::Comparison);
             assert_eq!(finish_with_digests(&mut run, [7, 8]).is_err(), is_violation, "{result:?}");
@@ -247,7 +263,7 @@ mod tests {
         for (level, after_ms, is_violation) in
             [(Level::Full, 2_000, true), (Level::Full, 7_000, false), (Level::Core, 7_000, true)]
         {
-            let mut run = TestRun::new(Convergence::default())
+            let mut run = TestRun::new(ConvergenceInvariant::default())
                 .with_operations(&[default_op(Action::Create)])
                 .modify_plan(|plan| {
                     plan.level = level;

@@ -10,59 +10,60 @@ use crate::record::{IdVersion, ObservedState, Phase, RunEvent};
 ///
 /// At the end of the run, every replica must have every durable write. Each returned value must have been
 /// written by some request. Revocations are left to invariants I5 and I6.
-pub(crate) struct Durability;
+pub(crate) struct DurabilityInvariant;
 
-impl Invariant for Durability {
+impl Invariant for DurabilityInvariant {
     fn id(&self) -> &'static str {
         "I3"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::RequestCompleted { operation, is_retry, .. } => {
                 let request = oracle
                     .request((*operation, *is_retry))
-                    .filter(|request| request.planned.token != TokenChoice::Forged);
+                    .filter(|request| request.planned_operation.token != TokenChoice::Forged);
                 let Some(request) = request else { return Ok(()) };
-                let RequestStatus::Read(node, observed) = &request.status else { return Ok(()) };
+                let RequestStatus::Read(node, observed_state) = &request.status else { return Ok(()) };
                 let observation = SessionObservation {
-                    session: request.planned.session,
-                    observed,
+                    session: request.planned_operation.session,
+                    observed_state,
                     presented_id: request.presented_id,
                     node: Some(*node),
-                    until_us: at_us,
+                    latest_read_time_us: at_us,
                 };
-                check_local_writes(observation, *node, request.sent_us, oracle)
+                check_local_writes_visible(observation, *node, request.sent_at_us, oracle)
             }
-            RunEvent::SessionProbed { node, session, observed, state_hash }
+            RunEvent::SessionProbed { node, session, observed: observed_state, state_hash }
                 if oracle.phase() != Phase::Comparison =>
             {
                 // After rebalancing, a node may have deleted the partitions that moved to other nodes.
-                if *state_hash == 0 && oracle.nodes().may_have_rebalanced() {
+                if *state_hash == 0 && oracle.cluster_history().may_have_rebalanced() {
                     return Ok(());
                 }
                 let observation = SessionObservation {
                     session: *session,
-                    observed,
+                    observed_state,
                     presented_id: IdVersion::Original,
                     node: Some(*node),
-                    until_us: at_us,
+                    latest_read_time_us: at_us,
                 };
-                check_local_writes(observation, *node, oracle.probe_start_us_min(at_us), oracle)
+                check_local_writes_visible(observation, *node, oracle.probe_start_us_min(at_us), oracle)
             }
             _ => Ok(()),
         }
     }
 
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
-        for (session, node, until_us, observed, _) in oracle.final_probes() {
-            let required = oracle.durable_writes(session).into_iter().filter(|id| !is_revoke(oracle, *id));
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
+        for (session, node, latest_read_time_us, observed_state, _) in oracle.final_probes() {
+            let required =
+                oracle.durable_writes(session).into_iter().filter(|id| !is_revoke_request(oracle, *id));
             let observation = SessionObservation {
                 session,
-                observed,
+                observed_state,
                 presented_id: IdVersion::Original,
                 node: Some(node),
-                until_us,
+                latest_read_time_us,
             };
             oracle.check_observation(observation, &required.collect())?;
         }
@@ -72,24 +73,25 @@ impl Invariant for Durability {
 
 /// Checks that an observed session state reflects the writes that `node` itself applied before `from_us`.
 /// Revocations are not checked.
-fn check_local_writes(
+fn check_local_writes_visible(
     observation: SessionObservation<'_>,
     node: NodeId,
     from_us: u64,
     oracle: &Oracle,
 ) -> Result<(), String> {
-    if *observation.observed == ObservedState::Partial {
+    if *observation.observed_state == ObservedState::IncompleteRecord {
         return Ok(());
     }
-    let local_writes = oracle.retained_local_writes(observation.session, node, from_us, observation.until_us);
+    let local_writes =
+        oracle.retained_local_writes(observation.session, node, from_us, observation.latest_read_time_us);
     oracle.check_observation(
         observation,
-        &local_writes.into_iter().filter(|id| !is_revoke(oracle, *id)).collect(),
+        &local_writes.into_iter().filter(|id| !is_revoke_request(oracle, *id)).collect(),
     )
 }
 
-fn is_revoke(oracle: &Oracle, id: RequestId) -> bool {
-    let has_revoke_action = |request: &TrackedRequest| request.planned.action == Action::Revoke;
+fn is_revoke_request(oracle: &Oracle, id: RequestId) -> bool {
+    let has_revoke_action = |request: &TrackedRequest| request.planned_operation.action == Action::Revoke;
     oracle.request(id).is_some_and(has_revoke_action)
 }
 
@@ -102,15 +104,15 @@ mod tests {
 
     const SET: Action = Action::Set { field: 1 };
 
-    fn run_with_plan(write: PlannedOperation) -> TestRun<Durability> {
-        TestRun::new(Durability).with_operations(&[
+    fn run_with_plan(write: PlannedOperation) -> TestRun<DurabilityInvariant> {
+        TestRun::new(DurabilityInvariant).with_operations(&[
             synced_op(Action::Create),
             write,
             default_op(Action::Read),
         ])
     }
 
-    fn run_with_session(write: PlannedOperation) -> TestRun<Durability> {
+    fn run_with_session(write: PlannedOperation) -> TestRun<DurabilityInvariant> {
         let mut run = run_with_plan(write);
         run.ack_write(0, NODES[0]);
         run
@@ -120,7 +122,10 @@ mod tests {
         live_with(|content| drop(content.attributes.insert("a1".into(), value.into())))
     }
 
-    fn finish_with_state(run: &mut TestRun<Durability>, observed: ObservedState) -> Result<(), String> {
+    fn finish_with_state(
+        run: &mut TestRun<DurabilityInvariant>,
+        observed: ObservedState,
+    ) -> Result<(), String> {
         run.enter_phase(Phase::Comparison).probe(NODES[1], observed, 1).unwrap();
         run.finish()
     }
@@ -129,7 +134,7 @@ mod tests {
     fn crash_may_lose_recent_buffered_write_but_not_synced_write() {
         for (write, must_survive) in [(synced_op(SET), true), (default_op(SET), false)] {
             let mut run = run_with_session(write);
-            run.ack_write(1, NODES[0]).crash_and_restart(NODES[0], DiskLoss::Unsynced);
+            run.ack_write(1, NODES[0]).crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites);
             assert_eq!(run.read(2, NODES[0], live_with(|_| {})).is_err(), must_survive);
             assert_eq!(finish_with_state(&mut run, live_with_value("v1")), Ok(()));
             assert_eq!(finish_with_state(&mut run, live_with(|_| {})).is_err(), must_survive);
@@ -139,7 +144,7 @@ mod tests {
     #[test]
     fn buffered_write_survives_crash_after_sync_interval() {
         let mut run = run_with_session(default_op(SET));
-        run.ack_write(1, NODES[0]).advance_ms(1_000).crash_and_restart(NODES[0], DiskLoss::Unsynced);
+        run.ack_write(1, NODES[0]).advance_ms(1_000).crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites);
         assert!(finish_with_state(&mut run, live_with(|_| {})).is_err());
     }
 
@@ -150,13 +155,13 @@ mod tests {
             .start_fault(0)
             .ack_write(1, NODES[0])
             .advance_ms(1_000)
-            .crash_and_restart(NODES[0], DiskLoss::Unsynced);
+            .crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites);
         assert_eq!(finish_with_state(&mut run, live_with(|_| {})), Ok(()));
         let mut run = self::run_with_session(default_op(SET));
         run.ack_write(1, NODES[0])
             .set_node_state(NODES[0], NodeState::Paused)
             .advance_ms(1_000)
-            .crash_and_restart(NODES[0], DiskLoss::Unsynced);
+            .crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites);
         assert_eq!(finish_with_state(&mut run, live_with(|_| {})), Ok(()));
     }
 
@@ -165,14 +170,14 @@ mod tests {
         for (consistency, must_survive) in [(Consistency::LocalOne, false), (Consistency::LocalQuorum, true)]
         {
             let mut run = run_with_session(PlannedOperation { consistency, ..synced_op(SET) });
-            run.ack_write(1, NODES[0]).advance_ms(1_000).crash_and_restart(NODES[0], DiskLoss::All);
+            run.ack_write(1, NODES[0]).advance_ms(1_000).crash_and_restart(NODES[0], DiskLoss::WholeDisk);
             assert_eq!(finish_with_state(&mut run, live_with(|_| {})).is_err(), must_survive);
         }
         let mut run =
             run_with_session(PlannedOperation { consistency: Consistency::LocalQuorum, ..synced_op(SET) });
         run.ack_write(1, NODES[0])
-            .crash_and_restart(NODES[0], DiskLoss::All)
-            .crash_and_restart(NODES[1], DiskLoss::All);
+            .crash_and_restart(NODES[0], DiskLoss::WholeDisk)
+            .crash_and_restart(NODES[1], DiskLoss::WholeDisk);
         assert_eq!(
             finish_with_state(&mut run, live_with(|_| {})),
             Ok(()),
@@ -196,7 +201,7 @@ mod tests {
     #[test]
     fn rejects_overwritten_value_but_allows_either_concurrent_value() {
         let plan = [synced_op(Action::Create), synced_op(SET), synced_op(SET), synced_op(SET)];
-        let mut run = TestRun::new(Durability).with_operations(&plan);
+        let mut run = TestRun::new(DurabilityInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).ack_write(2, NODES[0]).ack_write(3, NODES[1]);
         assert!(finish_with_state(&mut run, live_with_value("v1")).unwrap_err().contains("replaced"));
         assert_eq!(finish_with_state(&mut run, live_with_value("v2")), Ok(()));
@@ -207,10 +212,10 @@ mod tests {
     #[test]
     fn removal_affects_only_writes_it_may_have_seen() {
         let plan = [synced_op(Action::Create), synced_op(Action::Remove { field: 1 }), synced_op(SET)];
-        let mut run = TestRun::new(Durability).with_operations(&plan);
+        let mut run = TestRun::new(DurabilityInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[1]).ack_write(2, NODES[0]);
         assert!(finish_with_state(&mut run, live_with(|_| {})).is_err(), "it was over before");
-        let mut run = TestRun::new(Durability).with_operations(&plan);
+        let mut run = TestRun::new(DurabilityInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(2, NODES[0]).ack_write(1, NODES[1]);
         assert_eq!(finish_with_state(&mut run, live_with(|_| {})), Ok(()));
         assert_eq!(
@@ -231,7 +236,7 @@ mod tests {
             synced_op(Action::Add { amount: 5 }),
             default_op(Action::Add { amount: -2 }),
         ];
-        let mut run = TestRun::new(Durability).with_operations(&plan);
+        let mut run = TestRun::new(DurabilityInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0])
             .ack_write(1, NODES[0])
             .ack_write(2, NODES[0])
@@ -240,7 +245,7 @@ mod tests {
         let shown = |member: bool, counter: i64| {
             live_with(|content| {
                 content.counter = counter;
-                content.members.extend(member.then(|| "m2".to_owned()));
+                content.set_members.extend(member.then(|| "m2".to_owned()));
             })
         };
         for counter in [5, 3] {

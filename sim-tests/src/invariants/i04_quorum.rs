@@ -11,30 +11,30 @@ use crate::record::{ObservedState, RunEvent};
 /// A `LocalQuorum` write must be visible to quorum reads in its region, and an `EachQuorum` write to quorum
 /// reads in every region. A write is exempt once a replica in the region may have lost it to a power or disk
 /// failure.
-pub(crate) struct QuorumReads;
+pub(crate) struct QuorumReadInvariant;
 
-impl Invariant for QuorumReads {
+impl Invariant for QuorumReadInvariant {
     fn id(&self) -> &'static str {
         "I4"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         let RunEvent::RequestCompleted { operation, is_retry, .. } = event else { return Ok(()) };
         let request = oracle
             .request((*operation, *is_retry))
-            .filter(|request| request.planned.token != TokenChoice::Forged);
+            .filter(|request| request.planned_operation.token != TokenChoice::Forged);
         let Some(request) = request else { return Ok(()) };
-        let RequestStatus::Read(node, observed) = &request.status else { return Ok(()) };
-        if *observed == ObservedState::Partial {
+        let RequestStatus::Read(node, observed_state) = &request.status else { return Ok(()) };
+        if *observed_state == ObservedState::IncompleteRecord {
             return Ok(());
         }
         let required = oracle.writes_visible_to_quorum(request, *node);
         let observation = SessionObservation {
-            session: request.planned.session,
-            observed,
+            session: request.planned_operation.session,
+            observed_state,
             presented_id: request.presented_id,
             node: Some(*node),
-            until_us: at_us,
+            latest_read_time_us: at_us,
         };
         oracle.check_observation(observation, &required)
     }
@@ -53,13 +53,13 @@ mod tests {
         PlannedOperation { consistency, ..default_op(action) }
     }
 
-    fn run_with_consistency(write: Consistency, read: Consistency) -> TestRun<QuorumReads> {
+    fn run_with_consistency(write: Consistency, read: Consistency) -> TestRun<QuorumReadInvariant> {
         let plan = [
             op_with_consistency(write, Action::Create),
             op_with_consistency(write, Action::Set { field: 1 }),
             op_with_consistency(read, Action::Read),
         ];
-        let mut run = TestRun::new(QuorumReads).with_operations(&plan);
+        let mut run = TestRun::new(QuorumReadInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
         run
     }
@@ -88,10 +88,10 @@ mod tests {
     #[test]
     fn allows_stale_read_after_replica_loses_unsynced_write() {
         let mut run = run_with_consistency(Consistency::LocalQuorum, Consistency::LocalQuorum);
-        run.crash_and_restart(NODES[1], DiskLoss::Unsynced);
+        run.crash_and_restart(NODES[1], DiskLoss::UnsyncedWrites);
         assert_eq!(run.read(2, NODES[2], live_with(|_| {})), Ok(()));
         let mut run = self::run_with_consistency(Consistency::LocalQuorum, Consistency::LocalQuorum);
-        run.advance_ms(10_000).crash_and_restart(NODES[1], DiskLoss::Unsynced);
+        run.advance_ms(10_000).crash_and_restart(NODES[1], DiskLoss::UnsyncedWrites);
         assert!(run.read(2, NODES[2], live_with(|_| {})).is_err(), "it was on all disks by then");
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
-use crate::oracle::{Oracle, Persistence};
+use crate::oracle::{Oracle, WritePersistence};
 use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{ObservedState, RequestResult, RunEvent};
 
@@ -13,47 +13,47 @@ use crate::record::{ObservedState, RequestResult, RunEvent};
 /// A node may forget a revocation only if it lost its disk, or lost power before the revocation was on disk.
 /// Invariant I6 checks the final state in that case.
 #[derive(Default)]
-pub(crate) struct RevocationPermanence {
-    revocations: BTreeMap<(NodeId, SessionId), Vec<AppliedRevocation>>,
+pub(crate) struct RevocationPermanenceInvariant {
+    applied_revocations: BTreeMap<(NodeId, SessionId), Vec<AppliedRevocation>>,
 }
 
 /// Evidence that a node has applied a revocation.
 #[derive(Clone, Copy)]
 struct AppliedRevocation {
-    persistence: Persistence,
+    persistence: WritePersistence,
     /// The start and end time of the request or read that showed the revocation on the node, in microseconds.
-    span_us: (u64, u64),
+    evidence_span_us: (u64, u64),
 }
 
-impl Invariant for RevocationPermanence {
+impl Invariant for RevocationPermanenceInvariant {
     fn id(&self) -> &'static str {
         "I5"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::RequestCompleted { operation, is_retry, result } => {
                 let Some(tracked) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
-                let session = tracked.planned.session;
+                let session = tracked.planned_operation.session;
                 match result {
                     RequestResult::Acknowledged { node } | RequestResult::PartialSuccess { node }
-                        if tracked.planned.action == Action::Revoke =>
+                        if tracked.planned_operation.action == Action::Revoke =>
                     {
-                        let span_us = (tracked.sent_us, at_us);
+                        let evidence_span_us = (tracked.sent_at_us, at_us);
                         self.record_revocation(
                             *node,
                             session,
-                            AppliedRevocation { persistence: tracked.persistence(), span_us },
+                            AppliedRevocation { persistence: tracked.persistence(), evidence_span_us },
                             oracle,
                         );
                         Ok(())
                     }
                     // Skip retries, because a node responds to a retry with the result of the first request.
                     RequestResult::Acknowledged { node } | RequestResult::PartialSuccess { node }
-                        if tracked.planned.action.presents_id() && !is_retry =>
+                        if tracked.planned_operation.action.presents_session_id() && !is_retry =>
                     {
-                        let span_us = (tracked.sent_us, at_us);
-                        match self.must_know_revocation(*node, session, span_us, oracle) {
+                        let evidence_span_us = (tracked.sent_at_us, at_us);
+                        match self.must_node_have_revocation(*node, session, evidence_span_us, oracle) {
                             true => Err(format!(
                                 "{node} applied request {operation} to {session} after it had applied the \
                                  revocation"
@@ -61,21 +61,29 @@ impl Invariant for RevocationPermanence {
                             false => Ok(()),
                         }
                     }
-                    RequestResult::Read { node, observed } => {
-                        self.check_state(*node, session, observed, (tracked.sent_us, at_us), oracle)
-                    }
+                    RequestResult::Read { node, observed } => self.check_observed_state(
+                        *node,
+                        session,
+                        observed,
+                        (tracked.sent_at_us, at_us),
+                        oracle,
+                    ),
                     _ => Ok(()),
                 }
             }
-            RunEvent::SessionProbed { node, session, observed, .. } => {
-                self.check_state(*node, *session, observed, (oracle.probe_start_us_min(at_us), at_us), oracle)
-            }
+            RunEvent::SessionProbed { node, session, observed, .. } => self.check_observed_state(
+                *node,
+                *session,
+                observed,
+                (oracle.probe_start_us_min(at_us), at_us),
+                oracle,
+            ),
             _ => Ok(()),
         }
     }
 }
 
-impl RevocationPermanence {
+impl RevocationPermanenceInvariant {
     fn record_revocation(
         &mut self,
         node: NodeId,
@@ -83,12 +91,17 @@ impl RevocationPermanence {
         revocation: AppliedRevocation,
         oracle: &Oracle,
     ) {
-        let evidence = self.revocations.entry((node, session)).or_default();
+        let evidence = self.applied_revocations.entry((node, session)).or_default();
         // Drop the evidence for revocations that the node may have lost since. It must learn of those again.
         let is_retained = |revocation: &AppliedRevocation, until_us| {
-            oracle.nodes().retains_write(node, revocation.persistence, revocation.span_us, until_us)
+            oracle.cluster_history().must_retain_write(
+                node,
+                revocation.persistence,
+                revocation.evidence_span_us,
+                until_us,
+            )
         };
-        evidence.retain(|earlier| is_retained(earlier, revocation.span_us.1));
+        evidence.retain(|earlier| is_retained(earlier, revocation.evidence_span_us.1));
         // Keep only the earliest evidence of each persistence kind, because it is the first to reach the
         // disk.
         if evidence.iter().all(|earlier| earlier.persistence != revocation.persistence) {
@@ -98,21 +111,26 @@ impl RevocationPermanence {
 
     /// Returns whether a node applied the session's revocation before `from_us`, and must still have it at
     /// `until_us`.
-    fn must_know_revocation(
+    fn must_node_have_revocation(
         &self,
         node: NodeId,
         session: SessionId,
         (from_us, until_us): (u64, u64),
         oracle: &Oracle,
     ) -> bool {
-        let revocation = self.revocations.get(&(node, session)).into_iter().flatten();
-        let mut revocation = revocation.filter(|revocation| revocation.span_us.1 < from_us);
+        let revocation = self.applied_revocations.get(&(node, session)).into_iter().flatten();
+        let mut revocation = revocation.filter(|revocation| revocation.evidence_span_us.1 < from_us);
         revocation.any(|revocation| {
-            oracle.nodes().retains_write(node, revocation.persistence, revocation.span_us, until_us)
+            oracle.cluster_history().must_retain_write(
+                node,
+                revocation.persistence,
+                revocation.evidence_span_us,
+                until_us,
+            )
         })
     }
 
-    fn check_state(
+    fn check_observed_state(
         &mut self,
         node: NodeId,
         session: SessionId,
@@ -123,22 +141,24 @@ impl RevocationPermanence {
         match observed {
             // Do not treat this as a revocation. A global logout may have caused it, and such a logout
             // applies only as long as the session keeps the same principal.
-            ObservedState::Revoked if oracle.may_be_logged_out(session) => {}
+            ObservedState::Revoked if oracle.may_be_ended_indirectly(session) => {}
             ObservedState::Revoked => {
                 // The node may have received the revocation in a transferred record, so assume the weakest
                 // persistence.
-                let revocation =
-                    AppliedRevocation { persistence: Persistence::Transferred, span_us: (from_us, at_us) };
+                let revocation = AppliedRevocation {
+                    persistence: WritePersistence::AwaitingCheckpoint,
+                    evidence_span_us: (from_us, at_us),
+                };
                 self.record_revocation(node, session, revocation, oracle);
             }
-            ObservedState::Live(_) | ObservedState::Rotated => {
-                if self.must_know_revocation(node, session, (from_us, at_us), oracle) {
+            ObservedState::Live(_) | ObservedState::IdRotated => {
+                if self.must_node_have_revocation(node, session, (from_us, at_us), oracle) {
                     return Err(format!(
                         "{node} reports {session} as live after it had applied the revocation"
                     ));
                 }
             }
-            ObservedState::Absent | ObservedState::Partial => {}
+            ObservedState::Absent | ObservedState::IncompleteRecord => {}
         }
         Ok(())
     }
@@ -151,20 +171,20 @@ mod tests {
     use crate::plan::Fault;
     use crate::record::DiskLoss;
 
-    fn run_with_session() -> TestRun<RevocationPermanence> {
+    fn run_with_session() -> TestRun<RevocationPermanenceInvariant> {
         let mut run = run_with_plan();
         run.ack_write(0, NODES[0]);
         run
     }
 
-    fn run_with_plan() -> TestRun<RevocationPermanence> {
+    fn run_with_plan() -> TestRun<RevocationPermanenceInvariant> {
         let plan = [
             default_op(Action::Create),
             default_op(Action::Revoke),
             default_op(Action::Read),
             default_op(Action::Read),
         ];
-        TestRun::new(RevocationPermanence::default()).with_operations(&plan)
+        TestRun::new(RevocationPermanenceInvariant::default()).with_operations(&plan)
     }
 
     #[test]
@@ -185,7 +205,7 @@ mod tests {
         let rotation = default_op(Action::Rotate { grace_ms: 0 });
         let plan = [default_op(Action::Create), default_op(Action::Revoke), rotation];
         let rotate_on = |node| {
-            let mut run = TestRun::new(RevocationPermanence::default()).with_operations(&plan);
+            let mut run = TestRun::new(RevocationPermanenceInvariant::default()).with_operations(&plan);
             run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).execute(2, RequestResult::Acknowledged { node })
         };
         assert!(rotate_on(NODES[0]).is_err());
@@ -204,7 +224,7 @@ mod tests {
 
     #[test]
     fn only_backup_older_than_revocation_may_resurrect_session() {
-        let restored = |fault| {
+        let restored = |fault_index| {
             let copies = [Fault::BackupRestored { node: NODES[0] }, Fault::BackupRestored { node: NODES[0] }];
             let mut run = run_with_plan().with_faults(&copies);
             run.start_fault(0)
@@ -214,7 +234,7 @@ mod tests {
                 .advance_ms(10_000)
                 .start_fault(1)
                 .advance_ms(10_000);
-            run.crash_and_restart(NODES[0], DiskLoss::SinceBackup { fault });
+            run.crash_and_restart(NODES[0], DiskLoss::SinceBackup { fault_index });
             run.read(2, NODES[0], live_with(|_| {}))
         };
         assert_eq!(restored(0), Ok(()));
@@ -226,7 +246,7 @@ mod tests {
         let lost = || {
             let mut run = run_with_session();
             run.ack_write(1, NODES[0]).probe(NODES[1], ObservedState::Revoked, 1).unwrap();
-            run.advance_ms(20_000).crash_and_restart(NODES[1], DiskLoss::All);
+            run.advance_ms(20_000).crash_and_restart(NODES[1], DiskLoss::WholeDisk);
             run
         };
         assert_eq!(lost().read(2, NODES[1], live_with(|_| {})), Ok(()));
@@ -234,7 +254,7 @@ mod tests {
         relearned.probe(NODES[1], ObservedState::Revoked, 1).unwrap();
         assert!(relearned.read(2, NODES[1], live_with(|_| {})).is_err());
         let mut between = lost();
-        between.send(2).crash_and_restart(NODES[1], DiskLoss::All);
+        between.send(2).crash_and_restart(NODES[1], DiskLoss::WholeDisk);
         between
             .complete(2, RequestResult::Read { node: NODES[1], observed: ObservedState::Revoked })
             .unwrap();
@@ -248,13 +268,16 @@ mod tests {
     #[test]
     fn restart_may_lose_revocation_only_if_not_on_disk() {
         let mut unsynced = run_with_session();
-        unsynced.ack_write(1, NODES[0]).crash_and_restart(NODES[0], DiskLoss::Unsynced);
+        unsynced.ack_write(1, NODES[0]).crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites);
         assert_eq!(unsynced.read(2, NODES[0], live_with(|_| {})), Ok(()));
         let mut persisted = run_with_session();
-        persisted.ack_write(1, NODES[0]).advance_ms(10_000).crash_and_restart(NODES[0], DiskLoss::Unsynced);
+        persisted
+            .ack_write(1, NODES[0])
+            .advance_ms(10_000)
+            .crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites);
         assert!(persisted.read(2, NODES[0], live_with(|_| {})).is_err());
         let mut wiped = run_with_session();
-        wiped.ack_write(1, NODES[0]).advance_ms(10_000).crash_and_restart(NODES[0], DiskLoss::All);
+        wiped.ack_write(1, NODES[0]).advance_ms(10_000).crash_and_restart(NODES[0], DiskLoss::WholeDisk);
         assert_eq!(wiped.read(2, NODES[0], live_with(|_| {})), Ok(()));
     }
 }

@@ -9,23 +9,23 @@ use crate::record::{ObservedState, RunEvent};
 /// and durable. This includes replicas that had a long outage.
 ///
 /// Each replica must also keep the session's tombstone until the session's absolute deadline.
-pub(crate) struct NoResurrection;
+pub(crate) struct NoResurrectionInvariant;
 
-impl Invariant for NoResurrection {
+impl Invariant for NoResurrectionInvariant {
     fn id(&self) -> &'static str {
         "I6"
     }
 
-    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
         for (session, node, at_us, observed, _) in oracle.final_probes() {
             let Some(revoke) = find_durable_revocation(oracle, session) else { continue };
             let operation = revoke.id.0;
             match observed {
-                ObservedState::Live(_) | ObservedState::Rotated => {
+                ObservedState::Live(_) | ObservedState::IdRotated => {
                     return Err(format!(
                         "{node} reports {session} as live at the end of the run, but request {operation} \
                          revoked it"
@@ -47,7 +47,9 @@ impl Invariant for NoResurrection {
 
 fn find_durable_revocation(oracle: &Oracle, session: SessionId) -> Option<&TrackedRequest> {
     let mut effects = oracle.possible_writes(session);
-    effects.find(|request| request.planned.action == Action::Revoke && oracle.must_survive(request))
+    effects.find(|request| {
+        request.planned_operation.action == Action::Revoke && oracle.must_write_survive(request)
+    })
 }
 
 #[cfg(test)]
@@ -57,16 +59,20 @@ mod tests {
     use crate::plan::PlannedOperation;
     use crate::record::{DiskLoss, Phase};
 
-    fn run_with_crash_after_revoke(revoke: PlannedOperation) -> TestRun<NoResurrection> {
-        let mut run = TestRun::new(NoResurrection).with_operations(&[synced_op(Action::Create), revoke]);
+    fn run_with_crash_after_revoke(revoke: PlannedOperation) -> TestRun<NoResurrectionInvariant> {
+        let mut run =
+            TestRun::new(NoResurrectionInvariant).with_operations(&[synced_op(Action::Create), revoke]);
         run.ack_write(0, NODES[1])
             .ack_write(1, NODES[0])
-            .crash_and_restart(NODES[0], DiskLoss::Unsynced)
+            .crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites)
             .enter_phase(Phase::Comparison);
         run
     }
 
-    fn finish_with_state(mut run: TestRun<NoResurrection>, observed: ObservedState) -> Result<(), String> {
+    fn finish_with_state(
+        mut run: TestRun<NoResurrectionInvariant>,
+        observed: ObservedState,
+    ) -> Result<(), String> {
         run.probe(NODES[2], observed, 1).unwrap();
         run.finish()
     }
@@ -88,7 +94,7 @@ mod tests {
             finish_with_state(run_with_crash_after_revoke(default_op(Action::Revoke)), live_with(|_| {})),
             Ok(())
         );
-        let mut run = TestRun::new(NoResurrection)
+        let mut run = TestRun::new(NoResurrectionInvariant)
             .with_operations(&[synced_op(Action::Create), synced_op(Action::Revoke)]);
         run.ack_write(0, NODES[1]).time_out(1).enter_phase(Phase::Comparison);
         assert_eq!(finish_with_state(run, live_with(|_| {})), Ok(()));

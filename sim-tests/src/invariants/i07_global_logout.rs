@@ -12,14 +12,14 @@ use crate::record::{ObservedState, RequestResult, RunEvent};
 /// The node that acknowledged the logout must not report such a session as live, unless it may have lost the
 /// logout. If the logout is durable, no replica may report the session as live at the end of the run. This
 /// includes sessions that the acknowledging node had never seen.
-pub(crate) struct GlobalLogout;
+pub(crate) struct GlobalLogoutInvariant;
 
-impl Invariant for GlobalLogout {
+impl Invariant for GlobalLogoutInvariant {
     fn id(&self) -> &'static str {
         "I7"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         let (node, session, observed, from_us) = match event {
             RunEvent::RequestCompleted {
                 operation,
@@ -27,7 +27,7 @@ impl Invariant for GlobalLogout {
                 result: RequestResult::Read { node, observed },
             } => {
                 let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
-                (*node, request.planned.session, observed, request.sent_us)
+                (*node, request.planned_operation.session, observed, request.sent_at_us)
             }
             RunEvent::SessionProbed { node, session, observed, .. } => {
                 (*node, *session, observed, oracle.probe_start_us_min(at_us))
@@ -35,19 +35,21 @@ impl Invariant for GlobalLogout {
             _ => return Ok(()),
         };
         let must_know_logout = |logout: &TrackedRequest| {
-            logout.applied_at().is_some_and(|(applying_node, applied_us)| {
-                let span_us = (logout.sent_us, applied_us);
+            logout.applying_node_and_time().is_some_and(|(applying_node, applied_us)| {
+                let span_us = (logout.sent_at_us, applied_us);
                 applying_node == node
                     && applied_us < from_us
-                    && oracle.nodes().retains_write(node, logout.persistence(), span_us, at_us)
+                    && oracle.cluster_history().must_retain_write(node, logout.persistence(), span_us, at_us)
             })
         };
-        check_not_logged_out(session, node, observed, oracle, must_know_logout)
+        check_not_live_after_logout(session, node, observed, oracle, must_know_logout)
     }
 
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
         for (session, node, _, observed, _) in oracle.final_probes() {
-            check_not_logged_out(session, node, observed, oracle, |logout| oracle.must_survive(logout))?;
+            check_not_live_after_logout(session, node, observed, oracle, |logout| {
+                oracle.must_write_survive(logout)
+            })?;
         }
         Ok(())
     }
@@ -55,7 +57,7 @@ impl Invariant for GlobalLogout {
 
 /// Fails if `node` reports a session as live although a global or namespace logout ended it. `must_apply`
 /// returns whether the node is required to know of a given logout.
-fn check_not_logged_out(
+fn check_not_live_after_logout(
     session: SessionId,
     node: NodeId,
     observed: &ObservedState,
@@ -65,7 +67,10 @@ fn check_not_logged_out(
     let ObservedState::Live(content) = observed else { return Ok(()) };
     for (logout, principal) in oracle.global_logouts() {
         let is_same_principal = content.principal.as_deref() == Some(&format!("p{principal}"));
-        if is_same_principal && oracle.all_logins_precede(session, principal, logout) && must_apply(logout) {
+        if is_same_principal
+            && oracle.all_logins_precede_logout(session, principal, logout)
+            && must_apply(logout)
+        {
             let operation = logout.id.0;
             return Err(format!(
                 "{node} reports {session} as live, but request {operation} logged out p{principal} globally"
@@ -73,7 +78,7 @@ fn check_not_logged_out(
         }
     }
     for namespace_logout in oracle.namespace_logouts() {
-        if oracle.was_created_before(session, namespace_logout) && must_apply(namespace_logout) {
+        if oracle.was_session_created_before(session, namespace_logout) && must_apply(namespace_logout) {
             let operation = namespace_logout.id.0;
             return Err(format!(
                 "{node} reports {session} as live, but request {operation} logged out its namespace"
@@ -97,7 +102,7 @@ mod tests {
         live_with(|content| content.principal = Some("p1".into()))
     }
 
-    fn run_with_login() -> TestRun<GlobalLogout> {
+    fn run_with_login() -> TestRun<GlobalLogoutInvariant> {
         let plan = [
             synced_op(Action::Create),
             synced_op(LOGIN),
@@ -105,7 +110,7 @@ mod tests {
             default_op(Action::Read),
             synced_op(LOGIN),
         ];
-        let mut run = TestRun::new(GlobalLogout).with_operations(&plan);
+        let mut run = TestRun::new(GlobalLogoutInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
         run
     }
@@ -124,7 +129,7 @@ mod tests {
             "of nobody"
         );
         assert_eq!(
-            run_with_login().ack_write(2, NODES[1]).crash_and_restart(NODES[1], DiskLoss::All).read(
+            run_with_login().ack_write(2, NODES[1]).crash_and_restart(NODES[1], DiskLoss::WholeDisk).read(
                 3,
                 NODES[1],
                 logged_in_state()
@@ -153,7 +158,7 @@ mod tests {
             later,
             read,
         ];
-        let mut run = TestRun::new(GlobalLogout).with_operations(&plan);
+        let mut run = TestRun::new(GlobalLogoutInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[1]).ack_write(3, NODES[1]);
         assert!(run.read(2, NODES[1], live_with(|_| {})).is_err());
         assert_eq!(run.read(2, NODES[0], live_with(|_| {})), Ok(()), "another one need not know yet");
@@ -173,7 +178,7 @@ mod tests {
 
     #[test]
     fn durable_global_logout_must_reach_every_replica() {
-        let finish_with_state = |run: &mut TestRun<GlobalLogout>, shown| {
+        let finish_with_state = |run: &mut TestRun<GlobalLogoutInvariant>, shown| {
             run.enter_phase(Phase::Comparison).probe(NODES[2], shown, 1).unwrap();
             run.finish()
         };

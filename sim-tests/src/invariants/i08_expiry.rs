@@ -7,32 +7,32 @@ use crate::record::{ObservedState, RequestResult, RunEvent, START_UNIX_MS};
 
 /// How long a node on a healthy network may take to detect that its clock is wrong. This allows for a few
 /// heartbeats from its peers. The period starts over when the node restarts.
-const CLOCK_DETECTION_US: u64 = 5_000_000;
+const CLOCK_ERROR_DETECTION_US_MAX: u64 = 5_000_000;
 
 /// A node must detect a clock error that exceeds this multiple of `clock_offset_ms_max`. Smaller errors can
 /// go unnoticed, because a node compares its clock with the median of all clocks, which it can measure only
 /// roughly.
-const DETECTABLE_OFFSET_FACTOR: u64 = 3;
+const DETECTABLE_CLOCK_OFFSET_FACTOR: u64 = 3;
 
 /// Checks that nodes do not serve expired sessions, and that they stop serving when their clock is wrong.
 ///
 /// A healthy clock is off by at most half of `clock_offset_ms_max`. So it is a violation to report a session
 /// as live more than `clock_offset_ms_max` after its deadline. A node whose clock made a large jump must
 /// reject requests once it has had time to detect the jump.
-pub(crate) struct Expiry;
+pub(crate) struct SessionExpiryInvariant;
 
-impl Invariant for Expiry {
+impl Invariant for SessionExpiryInvariant {
     fn id(&self) -> &'static str {
         "I8"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::RequestCompleted { operation, is_retry, result } => {
                 let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
                 match result {
                     RequestResult::Read { node, observed } => {
-                        check_reported_deadline(*node, observed, request.sent_us, at_us, oracle)?;
+                        check_reported_deadline(*node, observed, request.sent_at_us, at_us, oracle)?;
                         if matches!(observed, ObservedState::Live(_)) {
                             check_served_request(*node, request, at_us, oracle)
                         } else {
@@ -63,7 +63,7 @@ fn check_reported_deadline(
     oracle: &Oracle,
 ) -> Result<(), String> {
     let ObservedState::Live(content) = observed else { return Ok(()) };
-    if oracle.nodes().had_clock_fault(node, from_us, until_us) {
+    if oracle.cluster_history().had_clock_fault(node, from_us, until_us) {
         return Ok(());
     }
     let deadline_ms = content.expires_at_ms.saturating_sub(START_UNIX_MS);
@@ -85,15 +85,15 @@ fn check_served_request(
 ) -> Result<(), String> {
     check_clock_step_detected(node, request, at_us, oracle)?;
     // Creates and revocations do not need a live session, and global and namespace logouts target no session.
-    if matches!(request.planned.action, Action::Create | Action::Revoke)
-        || !request.planned.action.targets_session()
-        || oracle.nodes().had_clock_fault(node, request.sent_us, at_us)
+    if matches!(request.planned_operation.action, Action::Create | Action::Revoke)
+        || !request.planned_operation.action.targets_session()
+        || oracle.cluster_history().had_clock_fault(node, request.sent_at_us, at_us)
     {
         return Ok(());
     }
-    let session = request.planned.session;
+    let session = request.planned_operation.session;
     // Use the time of the first request, because a node responds to a retry with that request's result.
-    let sent_us = oracle.first_sent_us(request);
+    let sent_us = oracle.first_attempt_sent_us(request);
     match oracle.expiry_us_max(session, sent_us) {
         Some(expiry_us) if sent_us > expiry_us => {
             let late_ms = (sent_us - expiry_us) / 1_000;
@@ -110,14 +110,14 @@ fn check_clock_step_detected(
     at_us: u64,
     oracle: &Oracle,
 ) -> Result<(), String> {
-    let nodes = oracle.nodes();
-    let Some((by_ms, since_us)) = nodes.active_clock_step(node, request.sent_us) else { return Ok(()) };
+    let nodes = oracle.cluster_history();
+    let Some((by_ms, since_us)) = nodes.active_clock_step(node, request.sent_at_us) else { return Ok(()) };
     let (healthy_clocks, total_clocks) = nodes.count_healthy_clocks(at_us);
     // The detection period starts over when the clock jumps, the node starts or the network heals.
     let had_time = [since_us, nodes.up_since_us(node), at_us - nodes.network_healthy_for_us(at_us)]
         .iter()
-        .all(|from_us| request.sent_us >= from_us + CLOCK_DETECTION_US);
-    let detectable_ms = DETECTABLE_OFFSET_FACTOR * oracle.plan().shape.clock_offset_ms_max;
+        .all(|from_us| request.sent_at_us >= from_us + CLOCK_ERROR_DETECTION_US_MAX);
+    let detectable_ms = DETECTABLE_CLOCK_OFFSET_FACTOR * oracle.plan().shape.clock_offset_ms_max;
     // A node detects its error by comparing clocks with its peers, so require that three quarters of all
     // clocks are healthy.
     if had_time && by_ms.unsigned_abs() > detectable_ms && 4 * healthy_clocks >= 3 * total_clocks {
@@ -133,14 +133,14 @@ mod tests {
     use crate::plan::{Fault, Level};
     use crate::record::Phase;
 
-    fn run_with_faults(faults: &[Fault]) -> TestRun<Expiry> {
+    fn run_with_faults(faults: &[Fault]) -> TestRun<SessionExpiryInvariant> {
         let plan = [default_op(Action::Create), default_op(Action::Read), default_op(Action::Touch)];
-        let mut run = TestRun::new(Expiry).with_operations(&plan).with_faults(faults);
+        let mut run = TestRun::new(SessionExpiryInvariant).with_operations(&plan).with_faults(faults);
         run.ack_write(0, NODES[0]);
         run
     }
 
-    fn run_with_clock_step(by_ms: i64) -> TestRun<Expiry> {
+    fn run_with_clock_step(by_ms: i64) -> TestRun<SessionExpiryInvariant> {
         run_with_faults(&[Fault::ClockStep { node: NODES[0], by_ms }])
     }
 
@@ -163,7 +163,7 @@ mod tests {
     fn rejects_touch_of_expired_session() {
         let plan = [default_op(Action::Create), default_op(Action::Touch), default_op(Action::Touch)];
         let planned = || {
-            let mut run = TestRun::new(Expiry)
+            let mut run = TestRun::new(SessionExpiryInvariant)
                 .with_operations(&plan)
                 .modify_plan(|plan| plan.shape.idle_timeout_ms = 5_000);
             run.ack_write(0, NODES[0]);
@@ -209,7 +209,9 @@ mod tests {
         let drift = Fault::ClockDrift { node: NODES[1], ppm: 500 };
         for (level, ended, healed) in [(Level::Full, true, true), (Level::Core, false, true)] {
             let plan = [default_op(Action::Create), default_op(Action::Read)];
-            let run = TestRun::new(Expiry).with_operations(&plan).with_faults(std::slice::from_ref(&drift));
+            let run = TestRun::new(SessionExpiryInvariant)
+                .with_operations(&plan)
+                .with_faults(std::slice::from_ref(&drift));
             let mut run = run.modify_plan(|plan| plan.level = level);
             run.ack_write(0, NODES[0]);
             run.start_fault(0).advance_ms(20_000).end_fault(0).advance_ms(20_000);

@@ -14,8 +14,8 @@ use crate::record::{DiskLoss, ObservedContent, ObservedState, RequestResult, Run
 /// The deadline may decrease, because two creates of the same ID merge to the earlier deadline. The deadline
 /// must be no later than the time of a create request plus the absolute timeout.
 #[derive(Default)]
-pub(crate) struct Deadlines {
-    reported: BTreeMap<(NodeId, SessionId), ReportedDeadline>,
+pub(crate) struct AbsoluteDeadlineInvariant {
+    last_reported_deadlines: BTreeMap<(NodeId, SessionId), ReportedDeadline>,
 }
 
 /// The absolute deadline that a node last reported for a session.
@@ -26,12 +26,12 @@ struct ReportedDeadline {
     may_be_lost: bool,
 }
 
-impl Invariant for Deadlines {
+impl Invariant for AbsoluteDeadlineInvariant {
     fn id(&self) -> &'static str {
         "I9"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::RequestCompleted {
                 operation,
@@ -39,17 +39,19 @@ impl Invariant for Deadlines {
                 result: RequestResult::Read { node, observed: ObservedState::Live(content) },
             } => {
                 let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
-                self.check_deadlines(at_us, (*node, request.planned.session), content, oracle)
+                self.check_deadlines(at_us, (*node, request.planned_operation.session), content, oracle)
             }
             RunEvent::SessionProbed { node, session, observed: ObservedState::Live(content), .. } => {
                 self.check_deadlines(at_us, (*node, *session), content, oracle)
             }
-            RunEvent::DiskDataLost { node, loss } if *loss != DiskLoss::Unsynced => {
-                self.reported.retain(|(reporter, _), _| reporter != node);
+            RunEvent::DiskDataLost { node, loss } if *loss != DiskLoss::UnsyncedWrites => {
+                self.last_reported_deadlines.retain(|(reporter, _), _| reporter != node);
                 Ok(())
             }
             RunEvent::DiskDataLost { node, .. } => {
-                for (_, reported) in self.reported.iter_mut().filter(|((reporter, _), _)| reporter == node) {
+                for (_, reported) in
+                    self.last_reported_deadlines.iter_mut().filter(|((reporter, _), _)| reporter == node)
+                {
                     reported.may_be_lost = true;
                 }
                 Ok(())
@@ -59,7 +61,7 @@ impl Invariant for Deadlines {
     }
 }
 
-impl Deadlines {
+impl AbsoluteDeadlineInvariant {
     fn check_deadlines(
         &mut self,
         at_us: u64,
@@ -72,7 +74,7 @@ impl Deadlines {
             return Err(format!("{node}: {session} expires after its absolute deadline"));
         }
         let current = ReportedDeadline { deadline_ms: absolute_deadline_ms, may_be_lost: false };
-        if let Some(previous) = self.reported.insert((node, session), current) {
+        if let Some(previous) = self.last_reported_deadlines.insert((node, session), current) {
             // A second create may reuse the ID and set a later deadline. That is allowed if the first create
             // was lost in a crash or has expired, which is immediate if its node's clock was far behind.
             let has_expired = previous.deadline_ms < START_UNIX_MS + at_us / 1_000;
@@ -99,8 +101,8 @@ mod tests {
     use super::*;
     use crate::plan::Action;
 
-    fn run_with_session() -> TestRun<Deadlines> {
-        let mut run = TestRun::new(Deadlines::default())
+    fn run_with_session() -> TestRun<AbsoluteDeadlineInvariant> {
+        let mut run = TestRun::new(AbsoluteDeadlineInvariant::default())
             .with_operations(&[default_op(Action::Create), default_op(Action::Read)]);
         run.ack_write(0, NODES[0]);
         run
@@ -134,7 +136,7 @@ mod tests {
     #[test]
     fn allows_later_deadline_when_recreated_after_expiry() {
         for (earlier_by_ms, is_allowed) in [(3_600_000, true), (1_800_000, false)] {
-            let mut run = TestRun::new(Deadlines::default()).with_operations(&[
+            let mut run = TestRun::new(AbsoluteDeadlineInvariant::default()).with_operations(&[
                 default_op(Action::Create),
                 default_op(Action::Create),
                 default_op(Action::Read),
@@ -152,7 +154,7 @@ mod tests {
     #[test]
     fn allows_later_deadline_when_recreated_after_crash() {
         for (lost, is_allowed) in [(true, true), (false, false)] {
-            let mut run = TestRun::new(Deadlines::default()).with_operations(&[
+            let mut run = TestRun::new(AbsoluteDeadlineInvariant::default()).with_operations(&[
                 default_op(Action::Create),
                 default_op(Action::Read),
                 default_op(Action::Create),
@@ -160,7 +162,7 @@ mod tests {
             run.ack_write(0, NODES[0]);
             run.read(1, NODES[0], live_with_shifted_deadline(-200)).unwrap();
             if lost {
-                run.crash_and_restart(NODES[0], DiskLoss::Unsynced);
+                run.crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites);
             }
             run.ack_write(2, NODES[0]);
             assert_eq!(run.read(1, NODES[0], live_with_shifted_deadline(0)).is_ok(), is_allowed, "{lost}");

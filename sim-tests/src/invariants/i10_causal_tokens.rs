@@ -10,30 +10,30 @@ use crate::record::{ObservedState, RunEvent};
 ///
 /// A token covers the client's acknowledged writes, the values that the client has read, and all earlier
 /// writes of the node that issued the token.
-pub(crate) struct CausalTokens;
+pub(crate) struct CausalTokenInvariant;
 
-impl Invariant for CausalTokens {
+impl Invariant for CausalTokenInvariant {
     fn id(&self) -> &'static str {
         "I10"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         let RunEvent::RequestCompleted { operation, is_retry, .. } = event else { return Ok(()) };
         let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
-        if matches!(request.planned.token, TokenChoice::None | TokenChoice::Forged) {
+        if matches!(request.planned_operation.token, TokenChoice::None | TokenChoice::Forged) {
             return Ok(());
         }
         match oracle.state_observed_by(request) {
-            None | Some((_, ObservedState::Partial)) => Ok(()),
-            Some((node, observed)) => {
+            None | Some((_, ObservedState::IncompleteRecord)) => Ok(()),
+            Some((node, observed_state)) => {
                 let observation = SessionObservation {
-                    session: request.planned.session,
-                    observed,
+                    session: request.planned_operation.session,
+                    observed_state,
                     presented_id: request.presented_id,
                     node,
-                    until_us: at_us,
+                    latest_read_time_us: at_us,
                 };
-                oracle.check_observation(observation, &request.token_writes)
+                oracle.check_observation(observation, &request.writes_covered_by_token)
             }
         }
     }
@@ -52,10 +52,10 @@ mod tests {
         PlannedOperation { token, ..default_op(action) }
     }
 
-    fn run_with_token(token: TokenChoice) -> TestRun<CausalTokens> {
+    fn run_with_token(token: TokenChoice) -> TestRun<CausalTokenInvariant> {
         let read = op_with_token(token, Action::Read);
         let plan = [default_op(Action::Create), op_with_token(TokenChoice::Own, SET), read, read];
-        let mut run = TestRun::new(CausalTokens).with_operations(&plan);
+        let mut run = TestRun::new(CausalTokenInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
         run
     }
@@ -72,12 +72,12 @@ mod tests {
             assert!(run_with_token(token).reject(2, Rejection::NotFound).is_err());
             assert!(
                 run_with_token(token)
-                    .crash_and_restart(NODES[0], DiskLoss::All)
+                    .crash_and_restart(NODES[0], DiskLoss::WholeDisk)
                     .read(2, NODES[1], live_with(|_| {}))
                     .is_err()
             );
             assert_eq!(run_with_token(token).read(2, NODES[1], up_to_date_state()), Ok(()));
-            assert_eq!(run_with_token(token).reject(2, Rejection::NotYet), Ok(()));
+            assert_eq!(run_with_token(token).reject(2, Rejection::CausalTokenNotReached), Ok(()));
         }
         assert_eq!(run_with_token(TokenChoice::None).read(2, NODES[1], live_with(|_| {})), Ok(()));
     }
@@ -86,7 +86,7 @@ mod tests {
     fn token_covers_timed_out_write_only_after_it_is_read() {
         let read = op_with_token(TokenChoice::Own, Action::Read);
         let plan = [default_op(Action::Create), default_op(SET), read, read];
-        let mut run = TestRun::new(CausalTokens).with_operations(&plan);
+        let mut run = TestRun::new(CausalTokenInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).time_out(1);
         assert_eq!(run.read(2, NODES[0], live_with(|_| {})), Ok(()));
         assert_eq!(run.read(2, NODES[0], up_to_date_state()), Ok(()));
@@ -101,7 +101,7 @@ mod tests {
             default_op(SET),
             op_with_token(TokenChoice::Own, Action::Read),
         ];
-        let mut run = TestRun::new(CausalTokens).with_operations(&plan);
+        let mut run = TestRun::new(CausalTokenInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).send(2);
         let newer = live_with(|content| drop(content.attributes.insert("a1".into(), "v2".into())));
         assert_eq!(run.read(3, NODES[1], newer), Ok(()));

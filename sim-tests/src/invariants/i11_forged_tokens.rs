@@ -7,14 +7,14 @@ use crate::record::{Rejection, RequestResult, RunEvent};
 
 /// Checks that no request with a forged causal token is served. The other invariants check that such a token
 /// does not affect other requests.
-pub(crate) struct ForgedTokens;
+pub(crate) struct ForgedTokenInvariant;
 
-impl Invariant for ForgedTokens {
+impl Invariant for ForgedTokenInvariant {
     fn id(&self) -> &'static str {
         "I11"
     }
 
-    fn check(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         let RunEvent::RequestCompleted { operation, is_retry, result } = event else { return Ok(()) };
         let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
         let was_served = match result {
@@ -22,9 +22,9 @@ impl Invariant for ForgedTokens {
             | RequestResult::PartialSuccess { .. }
             | RequestResult::Read { .. } => true,
             RequestResult::Rejected(rejection) => matches!(rejection, Rejection::AlreadyExists),
-            RequestResult::Unknown => false,
+            RequestResult::OutcomeUnknown => false,
         };
-        if request.planned.token == TokenChoice::Forged && was_served {
+        if request.planned_operation.token == TokenChoice::Forged && was_served {
             return Err(format!("request {operation} was served although its causal token was forged"));
         }
         Ok(())
@@ -41,10 +41,10 @@ mod tests {
     fn rejects_served_request_with_forged_token() {
         let forged = |action| PlannedOperation { token: TokenChoice::Forged, ..default_op(action) };
         let plan = [default_op(Action::Create), forged(Action::Read), forged(Action::Touch)];
-        let mut run = TestRun::new(ForgedTokens).with_operations(&plan);
+        let mut run = TestRun::new(ForgedTokenInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]);
-        assert_eq!(run.reject(1, Rejection::NotYet), Ok(()));
-        assert_eq!(run.execute(2, RequestResult::Unknown), Ok(()));
+        assert_eq!(run.reject(1, Rejection::CausalTokenNotReached), Ok(()));
+        assert_eq!(run.execute(2, RequestResult::OutcomeUnknown), Ok(()));
         assert!(run.read(1, NODES[0], live_with(|_| {})).is_err());
         assert!(run.execute(2, RequestResult::Acknowledged { node: NODES[0] }).is_err());
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Invariant;
-use crate::oracle::{IdObservation, Oracle, RequestId, RequestStatus, TrackedRequest};
+use crate::oracle::{Oracle, RequestId, RequestStatus, SessionIdObservation, TrackedRequest};
 use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{IdVersion, ObservedContent, ObservedState, Rejection, RunEvent};
 
@@ -15,20 +15,20 @@ use crate::record::{IdVersion, ObservedContent, ObservedState, Rejection, RunEve
 /// - An ID is never rejected as rotated unless a rotation may have replaced it.
 /// - At the end of the run, no replica still uses an ID that a durable rotation replaced. Invariant I1 checks
 ///   that all replicas have the same ID.
-pub(crate) struct Rotation;
+pub(crate) struct IdRotationInvariant;
 
-impl Invariant for Rotation {
+impl Invariant for IdRotationInvariant {
     fn id(&self) -> &'static str {
         "I12"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::RequestCompleted { operation, is_retry, .. } => {
                 let request = oracle.request((*operation, *is_retry));
                 request
-                    .filter(|request| request.planned.action.presents_id())
-                    .map_or(Ok(()), |request| check_response(request, at_us, oracle))
+                    .filter(|request| request.planned_operation.action.presents_session_id())
+                    .map_or(Ok(()), |request| check_id_handling_in_response(request, at_us, oracle))
             }
             RunEvent::SessionProbed { node, session, observed: ObservedState::Live(content), .. } => {
                 let required =
@@ -39,7 +39,7 @@ impl Invariant for Rotation {
         }
     }
 
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
         for (session, node, _, observed, _) in oracle.final_probes() {
             if let ObservedState::Live(content) = observed {
                 check_reported_id(node, session, content, &oracle.durable_writes(session), oracle)?;
@@ -50,30 +50,40 @@ impl Invariant for Rotation {
 }
 
 /// Checks that a node was right to accept or reject the session ID that `request` sent.
-fn check_response(request: &TrackedRequest, at_us: u64, oracle: &Oracle) -> Result<(), String> {
-    let session = request.planned.session;
-    let observation = IdObservation { session, id: request.presented_id, span_us: (request.sent_us, at_us) };
+fn check_id_handling_in_response(
+    request: &TrackedRequest,
+    at_us: u64,
+    oracle: &Oracle,
+) -> Result<(), String> {
+    let session = request.planned_operation.session;
+    let observation = SessionIdObservation {
+        session,
+        presented_id: request.presented_id,
+        check_time_span_us: (request.sent_at_us, at_us),
+    };
     match &request.status {
         RequestStatus::Read(node, ObservedState::Live(content)) => {
-            let mut held = required_writes(request, *node, at_us, oracle);
-            held.extend(oracle.writes_visible_to_quorum(request, *node));
-            let accepted = oracle.check_id_accepted(observation, &held);
+            let mut node_writes = writes_required_on_node(request, *node, at_us, oracle);
+            node_writes.extend(oracle.writes_visible_to_quorum(request, *node));
+            let accepted = oracle.check_id_may_be_accepted(observation, &node_writes);
             accepted.map_err(|detail| format!("{node}: {detail}"))?;
-            check_reported_id(*node, session, content, &held, oracle)
+            check_reported_id(*node, session, content, &node_writes, oracle)
         }
         // Skip retries, because a node responds to a retry with the result of the first request.
         RequestStatus::Acknowledged(node) | RequestStatus::PartialSuccess(node)
             if !request.id.1 && !may_be_redundant_revocation(request, oracle) =>
         {
-            let accepted =
-                oracle.check_id_accepted(observation, &required_writes(request, *node, at_us, oracle));
+            let accepted = oracle.check_id_may_be_accepted(
+                observation,
+                &writes_required_on_node(request, *node, at_us, oracle),
+            );
             accepted.map_err(|detail| format!("{node} applied request {}: {detail}", request.id.0))
         }
-        RequestStatus::Read(_, ObservedState::Rotated) | RequestStatus::Rejected(Rejection::Rotated) => {
-            oracle.check_id_rejected(observation)
+        RequestStatus::Read(_, ObservedState::IdRotated) | RequestStatus::Rejected(Rejection::IdRotated) => {
+            oracle.check_id_may_be_rejected(observation)
         }
-        RequestStatus::Rejected(Rejection::AlreadyRotated) => {
-            oracle.check_id_replaced(session, request.presented_id)
+        RequestStatus::Rejected(Rejection::IdAlreadyRotated) => {
+            oracle.check_id_may_be_replaced(session, request.presented_id)
         }
         _ => Ok(()),
     }
@@ -81,24 +91,25 @@ fn check_response(request: &TrackedRequest, at_us: u64, oracle: &Oracle) -> Resu
 
 /// Returns the writes that `node` must have when it serves `request`: the node's own earlier writes, and
 /// those that the request's causal token covers.
-fn required_writes(
+fn writes_required_on_node(
     request: &TrackedRequest,
     node: NodeId,
     at_us: u64,
     oracle: &Oracle,
 ) -> BTreeSet<RequestId> {
-    let mut writes = oracle.retained_local_writes(request.planned.session, node, request.sent_us, at_us);
-    writes.extend(&request.token_writes);
+    let mut writes =
+        oracle.retained_local_writes(request.planned_operation.session, node, request.sent_at_us, at_us);
+    writes.extend(&request.writes_covered_by_token);
     writes
 }
 
 /// Returns whether `request` is a revocation of a session that another request may already have revoked. Such
 /// a request succeeds with any of the session's IDs, because a revoked session no longer stores its IDs.
 fn may_be_redundant_revocation(request: &TrackedRequest, oracle: &Oracle) -> bool {
-    let is_revoke = |request: &TrackedRequest| request.planned.action == Action::Revoke;
+    let is_revoke = |request: &TrackedRequest| request.planned_operation.action == Action::Revoke;
     is_revoke(request)
         && oracle
-            .possible_writes(request.planned.session)
+            .possible_writes(request.planned_operation.session)
             .any(|other| is_revoke(other) && other.id.0 != request.id.0)
 }
 
@@ -111,7 +122,7 @@ fn check_reported_id(
     required: &BTreeSet<RequestId>,
     oracle: &Oracle,
 ) -> Result<(), String> {
-    let current = content.id.filter(|_| oracle.is_planned(session));
+    let current = content.current_id.filter(|_| oracle.is_planned_session(session));
     let check = |id: IdVersion| oracle.check_current_id(session, id, required);
     current.map_or(Ok(()), check).map_err(|detail| format!("{node}: {detail}"))
 }
@@ -129,18 +140,18 @@ mod tests {
 
     /// Returns a run whose session was created on node 0. Operations 1 and 2 are rotations, 3 is a read, 4 is
     /// a touch, and 5 is a read with a causal token.
-    fn run_with_rotations(first: Action, second: Action) -> TestRun<Rotation> {
+    fn run_with_rotations(first: Action, second: Action) -> TestRun<IdRotationInvariant> {
         let read = default_op(Action::Read);
         let by_token = PlannedOperation { token: TokenChoice::Newest, ..read };
         let touch = default_op(Action::Touch);
         let plan = [synced_op(Action::Create), synced_op(first), synced_op(second), read, touch, by_token];
-        let mut run = TestRun::new(Rotation).with_operations(&plan);
+        let mut run = TestRun::new(IdRotationInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]);
         run
     }
 
     fn live_with_id(id: IdVersion) -> ObservedState {
-        live_with(|content| content.id = Some(id))
+        live_with(|content| content.current_id = Some(id))
     }
 
     fn live_with_unknown_id() -> ObservedState {
@@ -168,8 +179,8 @@ mod tests {
             Ok(()),
             "another node need not know"
         );
-        assert_eq!(rotated_once().read(3, NODES[0], ObservedState::Rotated), Ok(()));
-        assert_eq!(rotated_once().reject(3, Rejection::Rotated), Ok(()));
+        assert_eq!(rotated_once().read(3, NODES[0], ObservedState::IdRotated), Ok(()));
+        assert_eq!(rotated_once().reject(3, Rejection::IdRotated), Ok(()));
         assert_eq!(
             rotated_once().present_id(IdVersion::FromRotation(1)).read(
                 3,
@@ -179,7 +190,7 @@ mod tests {
             Ok(())
         );
         assert_eq!(
-            rotated_once().crash_and_restart(NODES[0], DiskLoss::All).read(
+            rotated_once().crash_and_restart(NODES[0], DiskLoss::WholeDisk).read(
                 3,
                 NODES[0],
                 live_with_unknown_id()
@@ -230,13 +241,13 @@ mod tests {
         assert_eq!(rotated_once().execute(4, RequestResult::Acknowledged { node: NODES[0] }), Ok(()));
         assert!(
             rotated_once()
-                .read(3, NODES[0], ObservedState::Rotated)
+                .read(3, NODES[0], ObservedState::IdRotated)
                 .unwrap_err()
                 .contains("before that ID's grace")
         );
         assert!(rotated_once().advance_ms(2_000).read(3, NODES[0], live_with_unknown_id()).is_err());
-        assert_eq!(rotated_once().advance_ms(2_000).read(3, NODES[0], ObservedState::Rotated), Ok(()));
-        assert_eq!(rotated_once().reject(2, Rejection::AlreadyRotated), Ok(()));
+        assert_eq!(rotated_once().advance_ms(2_000).read(3, NODES[0], ObservedState::IdRotated), Ok(()));
+        assert_eq!(rotated_once().reject(2, Rejection::IdAlreadyRotated), Ok(()));
         assert!(
             rotated_once().probe(NODES[0], live_with_id(ORIGINAL_ID), 1).is_err(),
             "it is an alias, not the session's id"
@@ -284,32 +295,35 @@ mod tests {
 
     #[test]
     fn unreplaced_id_must_not_be_reported_as_rotated() {
-        for reported in [ObservedState::Rotated, ObservedState::Absent] {
+        for reported in [ObservedState::IdRotated, ObservedState::Absent] {
             assert_eq!(
                 run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE)
                     .read(3, NODES[0], reported.clone())
                     .is_err(),
-                reported == ObservedState::Rotated
+                reported == ObservedState::IdRotated
             );
         }
         assert!(
             run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE)
-                .reject(4, Rejection::Rotated)
+                .reject(4, Rejection::IdRotated)
                 .is_err()
         );
         assert!(
             run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE)
-                .reject(1, Rejection::AlreadyRotated)
+                .reject(1, Rejection::IdAlreadyRotated)
                 .is_err()
         );
         let mut rejected = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
         rejected.reject(1, Rejection::Unavailable).unwrap();
-        assert!(rejected.reject(4, Rejection::Rotated).is_err(), "it was never made");
+        assert!(rejected.reject(4, Rejection::IdRotated).is_err(), "it was never made");
         let mut unknown = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
         unknown.time_out(1);
-        assert_eq!(unknown.reject(4, Rejection::Rotated), Ok(()));
+        assert_eq!(unknown.reject(4, Rejection::IdRotated), Ok(()));
         let mut after = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
         after.ack_write(1, NODES[0]).present_id(IdVersion::FromRotation(1));
-        assert!(after.read(3, NODES[0], ObservedState::Rotated).is_err(), "what replaced it came before it");
+        assert!(
+            after.read(3, NODES[0], ObservedState::IdRotated).is_err(),
+            "what replaced it came before it"
+        );
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
-use crate::oracle::{Oracle, Persistence};
+use crate::oracle::{Oracle, WritePersistence};
 use crate::plan::{NodeId, SessionId};
 use crate::record::{ObservedState, RequestResult, RunEvent};
 
@@ -17,47 +17,60 @@ const FAILURE_DETECTION_US_MAX: u64 = 5_000_000;
 /// A replica is exempt if a power or disk failure may have destroyed the revocation after the replica
 /// confirmed it. The confirmation may be slightly older than the receipt.
 #[derive(Default)]
-pub(crate) struct Receipts {
+pub(crate) struct RevocationReceiptInvariant {
     /// For each replica and session, the first report (receipt) that the replica had applied the revocation:
     /// its time in microseconds, and the reporting node. A later report replaces the entry if the replica may
     /// have lost the revocation.
-    first_receipts: BTreeMap<(NodeId, SessionId), (u64, NodeId)>,
+    first_receipt_by_replica_and_session: BTreeMap<(NodeId, SessionId), (u64, NodeId)>,
 }
 
-impl Invariant for Receipts {
+impl Invariant for RevocationReceiptInvariant {
     fn id(&self) -> &'static str {
         "I13"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::ReceiptIssued { node: issuer, session, replicas, .. } => {
+            RunEvent::RevocationReceiptIssued { node: issuer, session, replicas, .. } => {
                 for node in replicas {
-                    let receipt = self.first_receipts.entry((*node, *session)).or_insert((at_us, *issuer));
-                    if !retains_revocation(*node, receipt.0, at_us, oracle) {
+                    let receipt = self
+                        .first_receipt_by_replica_and_session
+                        .entry((*node, *session))
+                        .or_insert((at_us, *issuer));
+                    if !must_retain_revocation(*node, receipt.0, at_us, oracle) {
                         *receipt = (at_us, *issuer);
                     }
                 }
                 Ok(())
             }
-            RunEvent::SessionProbed { node, session, observed, .. } => {
-                self.check_state(*node, *session, observed, (oracle.probe_start_us_min(at_us), at_us), oracle)
-            }
+            RunEvent::SessionProbed { node, session, observed, .. } => self.check_observed_state(
+                *node,
+                *session,
+                observed,
+                (oracle.probe_start_us_min(at_us), at_us),
+                oracle,
+            ),
             RunEvent::RequestCompleted {
                 operation,
                 is_retry,
                 result: RequestResult::Read { node, observed },
             } => {
                 let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
-                self.check_state(*node, request.planned.session, observed, (request.sent_us, at_us), oracle)
+                self.check_observed_state(
+                    *node,
+                    request.planned_operation.session,
+                    observed,
+                    (request.sent_at_us, at_us),
+                    oracle,
+                )
             }
             _ => Ok(()),
         }
     }
 }
 
-impl Receipts {
-    fn check_state(
+impl RevocationReceiptInvariant {
+    fn check_observed_state(
         &self,
         node: NodeId,
         session: SessionId,
@@ -65,9 +78,12 @@ impl Receipts {
         (from_us, until_us): (u64, u64),
         oracle: &Oracle,
     ) -> Result<(), String> {
-        let Some((counted_us, issuer)) = self.first_receipts.get(&(node, session)) else { return Ok(()) };
-        let is_live = matches!(observed, ObservedState::Live(_) | ObservedState::Rotated);
-        if is_live && *counted_us <= from_us && retains_revocation(node, *counted_us, until_us, oracle) {
+        let Some((counted_us, issuer)) = self.first_receipt_by_replica_and_session.get(&(node, session))
+        else {
+            return Ok(());
+        };
+        let is_live = matches!(observed, ObservedState::Live(_) | ObservedState::IdRotated);
+        if is_live && *counted_us <= from_us && must_retain_revocation(node, *counted_us, until_us, oracle) {
             return Err(format!(
                 "{node} reports {session} as live, but a receipt from {issuer} counted it as having applied the \
                  revocation"
@@ -79,11 +95,16 @@ impl Receipts {
 
 /// Returns whether `node` must still have a revocation at `until_us`, given that it was reported to have
 /// applied the revocation at `counted_us`.
-fn retains_revocation(node: NodeId, counted_us: u64, until_us: u64, oracle: &Oracle) -> bool {
+fn must_retain_revocation(node: NodeId, counted_us: u64, until_us: u64, oracle: &Oracle) -> bool {
     // The replica may have failed shortly before the receipt, without the issuing node having detected it
     // yet.
     let confirmed_us = counted_us.saturating_sub(FAILURE_DETECTION_US_MAX);
-    oracle.nodes().retains_write(node, Persistence::Transferred, (confirmed_us, counted_us), until_us)
+    oracle.cluster_history().must_retain_write(
+        node,
+        WritePersistence::AwaitingCheckpoint,
+        (confirmed_us, counted_us),
+        until_us,
+    )
 }
 
 #[cfg(test)]
@@ -93,18 +114,22 @@ mod tests {
     use crate::plan::Action;
     use crate::record::DiskLoss;
 
-    fn run_with_revocation() -> TestRun<Receipts> {
+    fn run_with_revocation() -> TestRun<RevocationReceiptInvariant> {
         let plan = [default_op(Action::Create), default_op(Action::Revoke), default_op(Action::Read)];
-        let mut run = TestRun::new(Receipts::default()).with_operations(&plan);
+        let mut run = TestRun::new(RevocationReceiptInvariant::default()).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
         run
     }
 
-    fn run_with_receipt() -> TestRun<Receipts> {
+    fn run_with_receipt() -> TestRun<RevocationReceiptInvariant> {
         let mut run = run_with_revocation();
         let replicas = vec![NODES[0], NODES[1]];
-        let applied =
-            RunEvent::ReceiptIssued { node: NODES[0], session: SESSION, region: "eu".into(), replicas };
+        let applied = RunEvent::RevocationReceiptIssued {
+            node: NODES[0],
+            session: SESSION,
+            region: "eu".into(),
+            replicas,
+        };
         run.record(applied).unwrap();
         run
     }
@@ -118,7 +143,7 @@ mod tests {
         );
         assert!(run_with_receipt().probe(NODES[1], live_with(|_| {}), 1).is_err());
         assert!(
-            run_with_receipt().read(2, NODES[1], ObservedState::Rotated).is_err(),
+            run_with_receipt().read(2, NODES[1], ObservedState::IdRotated).is_err(),
             "live, under another id"
         );
         assert_eq!(run_with_receipt().read(2, NODES[1], ObservedState::Revoked), Ok(()));
@@ -129,11 +154,16 @@ mod tests {
     fn only_recent_power_loss_before_receipt_excuses_live_session() {
         for (after_ms, may_be_live) in [(1_000, true), (20_000, false)] {
             let mut run = run_with_revocation();
-            run.crash_and_restart(NODES[1], DiskLoss::Unsynced).advance_ms(after_ms);
+            run.crash_and_restart(NODES[1], DiskLoss::UnsyncedWrites).advance_ms(after_ms);
             let region = "eu".into();
             let replicas = vec![NODES[1]];
-            run.record(RunEvent::ReceiptIssued { node: NODES[0], session: SESSION, region, replicas })
-                .unwrap();
+            run.record(RunEvent::RevocationReceiptIssued {
+                node: NODES[0],
+                session: SESSION,
+                region,
+                replicas,
+            })
+            .unwrap();
             assert_eq!(run.probe(NODES[1], live_with(|_| {}), 1).is_ok(), may_be_live, "{after_ms} ms after");
         }
     }
@@ -141,27 +171,32 @@ mod tests {
     #[test]
     fn new_receipt_after_disk_loss_is_enforced() {
         let mut run = run_with_receipt();
-        run.crash_and_restart(NODES[1], DiskLoss::All).advance_ms(20_000);
+        run.crash_and_restart(NODES[1], DiskLoss::WholeDisk).advance_ms(20_000);
         assert_eq!(run.probe(NODES[1], live_with(|_| {}), 1), Ok(()));
         let region = "eu".into();
         let replicas = vec![NODES[1]];
-        run.record(RunEvent::ReceiptIssued { node: NODES[0], session: SESSION, region, replicas }).unwrap();
+        run.record(RunEvent::RevocationReceiptIssued { node: NODES[0], session: SESSION, region, replicas })
+            .unwrap();
         assert!(run.probe(NODES[1], live_with(|_| {}), 1).is_err());
     }
 
     #[test]
     fn allows_live_session_after_immediate_power_loss_or_for_earlier_read() {
         let mut unsynced = run_with_receipt();
-        unsynced.crash_and_restart(NODES[1], DiskLoss::Unsynced);
+        unsynced.crash_and_restart(NODES[1], DiskLoss::UnsyncedWrites);
         assert_eq!(unsynced.probe(NODES[1], live_with(|_| {}), 1), Ok(()));
         let mut persisted = run_with_receipt();
-        persisted.advance_ms(10_000).crash_and_restart(NODES[1], DiskLoss::Unsynced);
+        persisted.advance_ms(10_000).crash_and_restart(NODES[1], DiskLoss::UnsyncedWrites);
         assert!(persisted.probe(NODES[1], live_with(|_| {}), 1).is_err());
         let mut before = run_with_revocation();
         before.send(2);
         let replicas = vec![NODES[1]];
-        let applied =
-            RunEvent::ReceiptIssued { node: NODES[0], session: SESSION, region: "eu".into(), replicas };
+        let applied = RunEvent::RevocationReceiptIssued {
+            node: NODES[0],
+            session: SESSION,
+            region: "eu".into(),
+            replicas,
+        };
         before.record(applied).unwrap();
         assert_eq!(
             before.complete(2, RequestResult::Read { node: NODES[1], observed: live_with(|_| {}) }),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
-use crate::oracle::{Oracle, Persistence, TrackedRequest};
+use crate::oracle::{Oracle, TrackedRequest, WritePersistence};
 use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{RegionFreshness, RunEvent};
 
@@ -14,25 +14,25 @@ use crate::record::{RegionFreshness, RunEvent};
 /// session as live if one of those replicas had revoked it by that time, unless that replica may have lost
 /// the revocation since. Only a session's first revocation is checked, because a later one may write nothing.
 #[derive(Default)]
-pub(crate) struct RevocationLag {
+pub(crate) struct RevocationLagInvariant {
     /// For each session: the node that revoked it first, and the time of the response in microseconds.
     first_revocations: BTreeMap<SessionId, (NodeId, u64)>,
 }
 
-impl Invariant for RevocationLag {
+impl Invariant for RevocationLagInvariant {
     fn id(&self) -> &'static str {
         "I13"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::RequestCompleted { operation, is_retry, .. } => {
                 if let Some(request) = oracle
                     .request((*operation, *is_retry))
                     .filter(|request| is_first_revocation(request, oracle))
-                    && let Some(applied) = request.applied_at()
+                    && let Some(applied) = request.applying_node_and_time()
                 {
-                    self.first_revocations.insert(request.planned.session, applied);
+                    self.first_revocations.insert(request.planned_operation.session, applied);
                 }
                 Ok(())
             }
@@ -41,12 +41,12 @@ impl Invariant for RevocationLag {
                     return Ok(());
                 };
                 let covers_revocation = |freshness: &&RegionFreshness| {
-                    freshness.as_of_us >= revoked_us && freshness.replicas.contains(&revoking_node)
+                    freshness.caught_up_to_us >= revoked_us && freshness.replicas.contains(&revoking_node)
                 };
                 let Some(freshness) = regions.iter().find(covers_revocation) else { return Ok(()) };
-                if !oracle.nodes().retains_write(
+                if !oracle.cluster_history().must_retain_write(
                     revoking_node,
-                    Persistence::Transferred,
+                    WritePersistence::AwaitingCheckpoint,
                     (revoked_us, revoked_us),
                     at_us,
                 ) {
@@ -55,7 +55,7 @@ impl Invariant for RevocationLag {
                 Err(format!(
                     "{node} reports {session} as live and claims to have all writes from {} up to {} us, but \
                      {revoking_node} had revoked the session by then",
-                    freshness.region, freshness.as_of_us
+                    freshness.region, freshness.caught_up_to_us
                 ))
             }
             _ => Ok(()),
@@ -66,9 +66,9 @@ impl Invariant for RevocationLag {
 /// Returns whether a request is a revocation, and no other revocation of its session may have taken effect so
 /// far.
 fn is_first_revocation(request: &TrackedRequest, oracle: &Oracle) -> bool {
-    let is_revoke = |request: &TrackedRequest| request.planned.action == Action::Revoke;
+    let is_revoke = |request: &TrackedRequest| request.planned_operation.action == Action::Revoke;
     let mut others = oracle
-        .possible_writes(request.planned.session)
+        .possible_writes(request.planned_operation.session)
         .filter(|other| other.id != request.id && is_revoke(other));
     is_revoke(request) && others.next().is_none()
 }
@@ -80,16 +80,19 @@ mod tests {
     use crate::record::DiskLoss;
 
     /// Returns a run in which node 1 revoked the session at 102 ms.
-    fn run_with_revocation() -> TestRun<RevocationLag> {
+    fn run_with_revocation() -> TestRun<RevocationLagInvariant> {
         let plan = [default_op(Action::Create), default_op(Action::Revoke), default_op(Action::Revoke)];
-        let mut run = TestRun::new(RevocationLag::default()).with_operations(&plan);
+        let mut run = TestRun::new(RevocationLagInvariant::default()).with_operations(&plan);
         run.advance_ms(100).ack_write(1, NODES[1]);
         run
     }
 
     fn freshness_event(as_of_ms: u64, replicas: &[NodeId]) -> RunEvent {
-        let region =
-            RegionFreshness { region: "eu".into(), as_of_us: as_of_ms * 1_000, replicas: replicas.to_vec() };
+        let region = RegionFreshness {
+            region: "eu".into(),
+            caught_up_to_us: as_of_ms * 1_000,
+            replicas: replicas.to_vec(),
+        };
         RunEvent::FreshnessReported { node: NODES[0], session: SESSION, regions: vec![region] }
     }
 
@@ -118,10 +121,10 @@ mod tests {
     #[test]
     fn ignores_revocation_lost_in_crash() {
         let mut lost = run_with_revocation();
-        lost.crash_and_restart(NODES[1], DiskLoss::Unsynced);
+        lost.crash_and_restart(NODES[1], DiskLoss::UnsyncedWrites);
         assert_eq!(lost.record(freshness_event(200, &NODES[..3])), Ok(()));
         let mut persisted = run_with_revocation();
-        persisted.advance_ms(10_000).crash_and_restart(NODES[1], DiskLoss::Unsynced);
+        persisted.advance_ms(10_000).crash_and_restart(NODES[1], DiskLoss::UnsyncedWrites);
         assert!(persisted.record(freshness_event(200, &NODES[..3])).is_err());
     }
 }

@@ -10,23 +10,25 @@ use crate::record::{NodeState, RunEvent};
 /// Checks that all nodes with the same membership version (epoch) have the same membership, and that a
 /// running node's version never decreases.
 #[derive(Default)]
-pub(crate) struct MembershipAgreement {
+pub(crate) struct MembershipAgreementInvariant {
     /// For each membership version (epoch): the first node that reported the version, and that node's hash of
     /// the membership.
-    hash_by_epoch: BTreeMap<u64, (NodeId, u64)>,
-    epoch_by_node: BTreeMap<NodeId, u64>,
+    first_membership_hash_by_epoch: BTreeMap<u64, (NodeId, u64)>,
+    membership_epoch_by_node: BTreeMap<NodeId, u64>,
 }
 
-impl Invariant for MembershipAgreement {
+impl Invariant for MembershipAgreementInvariant {
     fn id(&self) -> &'static str {
         "I14"
     }
 
-    fn check(&mut self, _: u64, event: &RunEvent, _: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, event: &RunEvent, _: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::NodeSampled { node, sample } => self.check_sample(*node, sample.membership),
+            RunEvent::NodeSampled { node, sample } => {
+                self.check_reported_membership(*node, sample.membership_epoch_and_hash)
+            }
             RunEvent::NodeStateChanged { node, state: NodeState::Down | NodeState::Exited } => {
-                self.epoch_by_node.remove(node);
+                self.membership_epoch_by_node.remove(node);
                 Ok(())
             }
             _ => Ok(()),
@@ -34,13 +36,13 @@ impl Invariant for MembershipAgreement {
     }
 }
 
-impl MembershipAgreement {
-    fn check_sample(&mut self, node: NodeId, (epoch, hash): (u64, u64)) -> Result<(), String> {
-        let (first, first_hash) = *self.hash_by_epoch.entry(epoch).or_insert((node, hash));
+impl MembershipAgreementInvariant {
+    fn check_reported_membership(&mut self, node: NodeId, (epoch, hash): (u64, u64)) -> Result<(), String> {
+        let (first, first_hash) = *self.first_membership_hash_by_epoch.entry(epoch).or_insert((node, hash));
         if first_hash != hash {
             return Err(format!("{first} and {node} disagree on the membership in epoch {epoch}"));
         }
-        let last = self.epoch_by_node.insert(node, epoch).unwrap_or_default();
+        let last = self.membership_epoch_by_node.insert(node, epoch).unwrap_or_default();
         if epoch < last {
             return Err(format!("{node} went back from membership epoch {last} to {epoch}"));
         }
@@ -55,16 +57,19 @@ mod tests {
     use crate::record::{DiskLoss, NodeSample};
 
     fn report_membership(
-        run: &mut TestRun<MembershipAgreement>,
+        run: &mut TestRun<MembershipAgreementInvariant>,
         node: NodeId,
-        membership: (u64, u64),
+        membership_epoch_and_hash: (u64, u64),
     ) -> Result<(), String> {
-        run.record(RunEvent::NodeSampled { node, sample: NodeSample { membership, ..NodeSample::default() } })
+        run.record(RunEvent::NodeSampled {
+            node,
+            sample: NodeSample { membership_epoch_and_hash, ..NodeSample::default() },
+        })
     }
 
     #[test]
     fn rejects_different_memberships_in_one_epoch() {
-        let mut run = TestRun::new(MembershipAgreement::default());
+        let mut run = TestRun::new(MembershipAgreementInvariant::default());
         assert_eq!(report_membership(&mut run, NODES[0], (3, 7)), Ok(()));
         assert_eq!(report_membership(&mut run, NODES[1], (3, 7)), Ok(()));
         assert_eq!(report_membership(&mut run, NODES[1], (4, 8)), Ok(()));
@@ -73,12 +78,12 @@ mod tests {
 
     #[test]
     fn epoch_may_decrease_only_after_restart() {
-        let mut run = TestRun::new(MembershipAgreement::default());
+        let mut run = TestRun::new(MembershipAgreementInvariant::default());
         report_membership(&mut run, NODES[0], (4, 8)).unwrap();
         assert!(report_membership(&mut run, NODES[0], (3, 7)).is_err());
-        let mut run = TestRun::new(MembershipAgreement::default());
+        let mut run = TestRun::new(MembershipAgreementInvariant::default());
         report_membership(&mut run, NODES[0], (4, 8)).unwrap();
-        run.crash_and_restart(NODES[0], DiskLoss::Unsynced);
+        run.crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites);
         assert_eq!(report_membership(&mut run, NODES[0], (3, 7)), Ok(()));
     }
 }

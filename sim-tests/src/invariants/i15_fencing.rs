@@ -6,19 +6,19 @@ use crate::plan::NodeId;
 use crate::record::{RequestResult, RunEvent};
 
 /// How long a node on a healthy network may take to learn that it was removed.
-const REMOVAL_NOTICE_US: u64 = 5_000_000;
+const REMOVAL_DETECTION_US_MAX: u64 = 5_000_000;
 
 /// Checks that a node stops serving requests after its removal from the cluster. Also fails on a
 /// `FencingFailed` event, which the simulator records if the cluster admits a node with a cloned or wiped
 /// disk.
-pub(crate) struct Fencing;
+pub(crate) struct FencingInvariant;
 
-impl Invariant for Fencing {
+impl Invariant for FencingInvariant {
     fn id(&self) -> &'static str {
         "I15"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::FencingFailed { node } => {
                 Err(format!("{node} should have been fenced, but was admitted or served a request"))
@@ -31,20 +31,25 @@ impl Invariant for Fencing {
                     return Ok(());
                 };
                 let sent_us =
-                    oracle.request((*operation, *is_retry)).map_or(at_us, |request| request.sent_us);
-                check_not_removed(*node, sent_us, at_us, oracle)
+                    oracle.request((*operation, *is_retry)).map_or(at_us, |request| request.sent_at_us);
+                check_not_serving_after_removal(*node, sent_us, at_us, oracle)
             }
             _ => Ok(()),
         }
     }
 }
 
-fn check_not_removed(node: NodeId, sent_us: u64, at_us: u64, oracle: &Oracle) -> Result<(), String> {
-    let nodes = oracle.nodes();
-    let Some(removed_us) = nodes.removed_us(node) else { return Ok(()) };
+fn check_not_serving_after_removal(
+    node: NodeId,
+    sent_us: u64,
+    at_us: u64,
+    oracle: &Oracle,
+) -> Result<(), String> {
+    let nodes = oracle.cluster_history();
+    let Some(removed_us) = nodes.removed_at_us(node) else { return Ok(()) };
     // A node may not learn of its removal during a network fault, so the allowance starts once the network
     // has healed.
-    let notified_us = removed_us.max(at_us - nodes.network_healthy_for_us(at_us)) + REMOVAL_NOTICE_US;
+    let notified_us = removed_us.max(at_us - nodes.network_healthy_for_us(at_us)) + REMOVAL_DETECTION_US_MAX;
     if sent_us > notified_us {
         return Err(format!("{node} served a request after it was removed"));
     }
@@ -58,10 +63,10 @@ mod tests {
     use crate::plan::{Action, Fault};
     use crate::record::NodeState;
 
-    fn run_with_removed_node() -> TestRun<Fencing> {
+    fn run_with_removed_node() -> TestRun<FencingInvariant> {
         let plan = [default_op(Action::Create), default_op(Action::Read)];
         let mut run =
-            TestRun::new(Fencing).with_operations(&plan).with_faults(&[Fault::Loss { permille: 9 }]);
+            TestRun::new(FencingInvariant).with_operations(&plan).with_faults(&[Fault::Loss { permille: 9 }]);
         run.ack_write(0, NODES[0]).advance_ms(10_000).set_node_state(NODES[1], NodeState::Removed);
         run
     }

@@ -13,26 +13,26 @@ use crate::record::{NodeState, ObservedState, RunEvent};
 /// A node is exempt if it lost disk contents or had a clock fault, or if partitions may have moved to other
 /// nodes.
 #[derive(Default)]
-pub(crate) struct RecordRetention {
-    stored_since_us: BTreeMap<(NodeId, SessionId), u64>,
+pub(crate) struct RecordRetentionInvariant {
+    record_stored_since_us: BTreeMap<(NodeId, SessionId), u64>,
 }
 
-impl Invariant for RecordRetention {
+impl Invariant for RecordRetentionInvariant {
     fn id(&self) -> &'static str {
         "I16"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::DiskDataLost { node, .. }
             | RunEvent::NodeStateChanged {
                 node,
                 state: NodeState::Down | NodeState::Exited | NodeState::Removed,
             } => {
-                self.stored_since_us.retain(|(storing_node, _), _| storing_node != node);
+                self.record_stored_since_us.retain(|(storing_node, _), _| storing_node != node);
             }
             RunEvent::SessionProbed { node, session, state_hash: 0, .. } => {
-                if let Some(since_us) = self.stored_since_us.remove(&(*node, *session)) {
+                if let Some(since_us) = self.record_stored_since_us.remove(&(*node, *session)) {
                     check_deletion_allowed(*node, *session, since_us, at_us, oracle)?;
                 }
             }
@@ -42,9 +42,9 @@ impl Invariant for RecordRetention {
                 if oracle.plan().level == Level::Full && *observed != ObservedState::Revoked => {}
             // A session that a global logout ended may expire like a live one, so do not track it either.
             RunEvent::SessionProbed { session, .. }
-                if oracle.plan().level == Level::Full && oracle.may_be_logged_out(*session) => {}
+                if oracle.plan().level == Level::Full && oracle.may_be_ended_indirectly(*session) => {}
             RunEvent::SessionProbed { node, session, .. } => {
-                self.stored_since_us.entry((*node, *session)).or_insert(at_us);
+                self.record_stored_since_us.entry((*node, *session)).or_insert(at_us);
             }
             _ => {}
         }
@@ -60,7 +60,7 @@ fn check_deletion_allowed(
     oracle: &Oracle,
 ) -> Result<(), String> {
     let shape = &oracle.plan().shape;
-    let nodes = oracle.nodes();
+    let nodes = oracle.cluster_history();
     if nodes.may_have_rebalanced() || nodes.had_clock_fault(node, since_us, at_us) {
         return Ok(());
     }
@@ -82,8 +82,8 @@ mod tests {
     use crate::plan::{Action, Fault};
     use crate::record::DiskLoss;
 
-    fn run_with_tombstone() -> TestRun<RecordRetention> {
-        let mut run = TestRun::new(RecordRetention::default())
+    fn run_with_tombstone() -> TestRun<RecordRetentionInvariant> {
+        let mut run = TestRun::new(RecordRetentionInvariant::default())
             .with_operations(&[default_op(Action::Create)])
             .modify_plan(|plan| plan.shape.absolute_timeout_ms = 10_000)
             .with_faults(&[Fault::AddNode { region: 0 }]);
@@ -91,7 +91,7 @@ mod tests {
         run
     }
 
-    fn probe_deleted_record(run: &mut TestRun<RecordRetention>) -> Result<(), String> {
+    fn probe_deleted_record(run: &mut TestRun<RecordRetentionInvariant>) -> Result<(), String> {
         run.probe(NODES[0], ObservedState::Absent, 0)
     }
 
@@ -104,12 +104,13 @@ mod tests {
     #[test]
     fn allows_missing_record_after_disk_loss_or_rebalancing() {
         assert_eq!(
-            probe_deleted_record(run_with_tombstone().crash_and_restart(NODES[0], DiskLoss::All)),
+            probe_deleted_record(run_with_tombstone().crash_and_restart(NODES[0], DiskLoss::WholeDisk)),
             Ok(())
         );
         assert_eq!(probe_deleted_record(run_with_tombstone().start_fault(0)), Ok(()));
         assert!(
-            probe_deleted_record(run_with_tombstone().crash_and_restart(NODES[1], DiskLoss::All)).is_err()
+            probe_deleted_record(run_with_tombstone().crash_and_restart(NODES[1], DiskLoss::WholeDisk))
+                .is_err()
         );
     }
 }

@@ -12,26 +12,26 @@ use crate::record::{ObservedState, Phase, RequestResult, RunEvent};
 /// A write that waits for other replicas must be confirmed within the plan's `converge_ms_max`. Invariant I1
 /// checks that the replicas converge.
 #[derive(Default)]
-pub(crate) struct Liveness {
-    pending_liveness_checks: BTreeSet<usize>,
+pub(crate) struct LivenessInvariant {
+    pending_liveness_operations: BTreeSet<usize>,
     /// The planned requests that are in flight, each with its send time in microseconds.
     pending_requests: BTreeMap<RequestId, u64>,
-    healed_us: Option<u64>,
+    faults_ended_at_us: Option<u64>,
 }
 
-impl Invariant for Liveness {
+impl Invariant for LivenessInvariant {
     fn id(&self) -> &'static str {
         "I17"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         let is_liveness_check = |operation: &usize| *operation >= oracle.plan().operations.len();
         match event {
             RunEvent::RequestSent { operation, .. } if is_liveness_check(operation) => {
-                self.pending_liveness_checks.insert(*operation);
+                self.pending_liveness_operations.insert(*operation);
             }
             RunEvent::RequestCompleted { operation, result, .. } if is_liveness_check(operation) => {
-                self.pending_liveness_checks.remove(operation);
+                self.pending_liveness_operations.remove(operation);
                 let succeeded = match result {
                     RequestResult::Acknowledged { .. } => true,
                     RequestResult::Read { observed, .. } => matches!(observed, ObservedState::Live(_)),
@@ -50,22 +50,26 @@ impl Invariant for Liveness {
                     return self.check_confirmation_wait(*operation, sent_us, at_us, oracle);
                 }
             }
-            RunEvent::WritesDeferred if !oracle.nodes().had_any_clock_fault(at_us) => {
+            RunEvent::EndedEarlyWithDeferredWrites
+                if !oracle.cluster_history().had_any_clock_fault(at_us) =>
+            {
                 return Err("writes were deferred although every clock was correct".into());
             }
-            RunEvent::PhaseStarted(Phase::Heal) => self.healed_us = Some(at_us),
-            RunEvent::PhaseStarted(Phase::Liveness | Phase::Comparison) => return self.check_none_pending(),
+            RunEvent::PhaseStarted(Phase::Heal) => self.faults_ended_at_us = Some(at_us),
+            RunEvent::PhaseStarted(Phase::Liveness | Phase::Comparison) => {
+                return self.check_no_pending_requests();
+            }
             _ => {}
         }
         Ok(())
     }
 
-    fn finish(&mut self, _: &Oracle) -> Result<(), String> {
-        self.check_none_pending()
+    fn check_end_of_run(&mut self, _: &Oracle) -> Result<(), String> {
+        self.check_no_pending_requests()
     }
 }
 
-impl Liveness {
+impl LivenessInvariant {
     /// Fails if a write still had too few confirmations from other replicas `converge_ms_max` after all
     /// faults had ended.
     fn check_confirmation_wait(
@@ -75,7 +79,7 @@ impl Liveness {
         at_us: u64,
         oracle: &Oracle,
     ) -> Result<(), String> {
-        let (Some(sent_us), Some(healed_us)) = (sent_us, self.healed_us) else { return Ok(()) };
+        let (Some(sent_us), Some(healed_us)) = (sent_us, self.faults_ended_at_us) else { return Ok(()) };
         let waited_us = at_us.saturating_sub(sent_us.max(healed_us));
         if waited_us < 1_000 * oracle.plan().converge_ms_max {
             return Ok(());
@@ -87,11 +91,11 @@ impl Liveness {
         ))
     }
 
-    fn check_none_pending(&self) -> Result<(), String> {
+    fn check_no_pending_requests(&self) -> Result<(), String> {
         if let Some((operation, _)) = self.pending_requests.keys().next() {
             return Err(format!("request {operation} got no response although all faults had ended"));
         }
-        match self.pending_liveness_checks.first() {
+        match self.pending_liveness_operations.first() {
             Some(operation) => Err(format!("request {operation} (liveness check) got no response")),
             None => Ok(()),
         }
@@ -105,8 +109,9 @@ mod tests {
     use crate::plan::{Action, Fault};
     use crate::record::Rejection;
 
-    fn run_in_liveness_phase() -> TestRun<Liveness> {
-        let mut run = TestRun::new(Liveness::default()).with_operations(&[default_op(Action::Create)]);
+    fn run_in_liveness_phase() -> TestRun<LivenessInvariant> {
+        let mut run =
+            TestRun::new(LivenessInvariant::default()).with_operations(&[default_op(Action::Create)]);
         run.time_out(0).enter_phase(Phase::Liveness);
         run
     }
@@ -116,7 +121,7 @@ mod tests {
         let partial_success = RequestResult::PartialSuccess { node: NODES[0] };
         let complete_after = |before_ms, after_ms, result: &RequestResult| {
             let planned = default_op(Action::Create);
-            let mut run = TestRun::new(Liveness::default())
+            let mut run = TestRun::new(LivenessInvariant::default())
                 .with_operations(&[planned])
                 .modify_plan(|plan| plan.converge_ms_max = 9_000);
             run.send(0)
@@ -132,10 +137,10 @@ mod tests {
 
     #[test]
     fn deferred_writes_require_clock_fault() {
-        assert!(run_in_liveness_phase().record(RunEvent::WritesDeferred).is_err());
+        assert!(run_in_liveness_phase().record(RunEvent::EndedEarlyWithDeferredWrites).is_err());
         let fault = Fault::ClockStep { node: NODES[0], by_ms: 3_600_000 };
-        let mut run = TestRun::new(Liveness::default()).with_faults(&[fault]);
-        assert_eq!(run.start_fault(0).record(RunEvent::WritesDeferred), Ok(()));
+        let mut run = TestRun::new(LivenessInvariant::default()).with_faults(&[fault]);
+        assert_eq!(run.start_fault(0).record(RunEvent::EndedEarlyWithDeferredWrites), Ok(()));
     }
 
     #[test]
@@ -147,20 +152,21 @@ mod tests {
         assert_eq!(run_in_liveness_phase().read(1, NODES[0], live_with(|_| {})), Ok(()));
         assert!(run_in_liveness_phase().read(1, NODES[0], ObservedState::Absent).is_err());
         assert!(run_in_liveness_phase().reject(1, Rejection::Unavailable).is_err());
-        assert!(run_in_liveness_phase().execute(1, RequestResult::Unknown).is_err());
+        assert!(run_in_liveness_phase().execute(1, RequestResult::OutcomeUnknown).is_err());
         assert_eq!(run_in_liveness_phase().finish(), Ok(()));
         assert!(run_in_liveness_phase().send(1).finish().is_err());
     }
 
     #[test]
     fn planned_requests_must_complete_before_liveness_phase() {
-        let mut run = TestRun::new(Liveness::default()).with_operations(&[default_op(Action::Create)]);
+        let mut run =
+            TestRun::new(LivenessInvariant::default()).with_operations(&[default_op(Action::Create)]);
         run.send(0).enter_phase(Phase::Heal);
         assert!(run.finish().is_err());
         assert!(run.record(RunEvent::PhaseStarted(Phase::Liveness)).is_err());
-        run.retry(0, RequestResult::Unknown).unwrap();
+        run.retry(0, RequestResult::OutcomeUnknown).unwrap();
         assert!(run.finish().is_err(), "the second sending answers for itself alone");
-        run.complete(0, RequestResult::Unknown).unwrap();
+        run.complete(0, RequestResult::OutcomeUnknown).unwrap();
         assert_eq!(run.record(RunEvent::PhaseStarted(Phase::Liveness)), Ok(()));
     }
 }

@@ -6,35 +6,35 @@ use crate::record::RunEvent;
 
 /// The size of the largest log entry in a simulation. A peer's replication buffer may exceed its limit by one
 /// such entry.
-const ENTRY_BYTES_MAX: u64 = 512;
+const LOG_ENTRY_BYTES_MAX: u64 = 512;
 
 /// The limit on the replicated writes that a node holds back because their timestamps are in the future. It
 /// equals the default of `engine.held_bytes_max`.
-const DEFERRED_BYTES_MAX: u64 = 4 << 20;
+const DEFERRED_WRITE_BYTES_MAX: u64 = 4 << 20;
 
 /// Checks a node's memory limits. Each peer's replication buffer must stay within
 /// `replication.buffer_bytes_max`, and the writes held back because of future timestamps must stay within
 /// `engine.held_bytes_max`.
-pub(crate) struct BufferLimits;
+pub(crate) struct BufferLimitInvariant;
 
-impl Invariant for BufferLimits {
+impl Invariant for BufferLimitInvariant {
     fn id(&self) -> &'static str {
         "I18"
     }
 
-    fn check(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         let RunEvent::NodeSampled { node, sample } = event else { return Ok(()) };
-        let buffer_bytes_max = oracle.plan().shape.buffer_bytes_max as u64 + ENTRY_BYTES_MAX;
-        if sample.buffered_bytes > buffer_bytes_max {
-            let buffered = sample.buffered_bytes;
+        let buffer_bytes_max = oracle.plan().shape.buffer_bytes_max as u64 + LOG_ENTRY_BYTES_MAX;
+        if sample.largest_peer_buffer_bytes > buffer_bytes_max {
+            let buffered = sample.largest_peer_buffer_bytes;
             return Err(format!(
                 "{node} buffers {buffered} bytes for one peer; the limit is {buffer_bytes_max}"
             ));
         }
-        if sample.deferred_bytes > DEFERRED_BYTES_MAX {
-            let deferred = sample.deferred_bytes;
+        if sample.deferred_write_bytes > DEFERRED_WRITE_BYTES_MAX {
+            let deferred = sample.deferred_write_bytes;
             return Err(format!(
-                "{node} has {deferred} bytes of deferred writes; the limit is {DEFERRED_BYTES_MAX}"
+                "{node} has {deferred} bytes of deferred writes; the limit is {DEFERRED_WRITE_BYTES_MAX}"
             ));
         }
         Ok(())
@@ -47,9 +47,9 @@ mod tests {
     use super::*;
     use crate::record::NodeSample;
 
-    fn check_buffer_sizes(buffered_bytes: u64, deferred_bytes: u64) -> Result<(), String> {
-        let sample = NodeSample { buffered_bytes, deferred_bytes, ..NodeSample::default() };
-        TestRun::new(BufferLimits).record(RunEvent::NodeSampled { node: NODES[0], sample })
+    fn check_buffer_sizes(largest_peer_buffer_bytes: u64, deferred_write_bytes: u64) -> Result<(), String> {
+        let sample = NodeSample { largest_peer_buffer_bytes, deferred_write_bytes, ..NodeSample::default() };
+        TestRun::new(BufferLimitInvariant).record(RunEvent::NodeSampled { node: NODES[0], sample })
     }
 
     #[test]

@@ -6,14 +6,14 @@ use crate::record::RunEvent;
 
 /// Checks that no node accepts or forwards a malformed or forged log entry. The simulator marks the entries
 /// that it injects, and records a `PoisonSpread` event if one reappears.
-pub(crate) struct PoisonContainment;
+pub(crate) struct InvalidEntryRejectionInvariant;
 
-impl Invariant for PoisonContainment {
+impl Invariant for InvalidEntryRejectionInvariant {
     fn id(&self) -> &'static str {
         "I20"
     }
 
-    fn check(&mut self, _: u64, event: &RunEvent, _: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, event: &RunEvent, _: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::PoisonSpread { node } => {
                 Err(format!("{node} accepted or forwarded an invalid log entry"))
@@ -31,9 +31,13 @@ mod tests {
     #[test]
     fn allows_rejected_poison_but_not_spread_poison() {
         assert_eq!(
-            TestRun::new(PoisonContainment).record(RunEvent::PoisonRejected { node: NODES[0] }),
+            TestRun::new(InvalidEntryRejectionInvariant).record(RunEvent::PoisonRejected { node: NODES[0] }),
             Ok(())
         );
-        assert!(TestRun::new(PoisonContainment).record(RunEvent::PoisonSpread { node: NODES[0] }).is_err());
+        assert!(
+            TestRun::new(InvalidEntryRejectionInvariant)
+                .record(RunEvent::PoisonSpread { node: NODES[0] })
+                .is_err()
+        );
     }
 }

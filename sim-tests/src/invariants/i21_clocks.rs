@@ -4,24 +4,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
-use crate::oracle::{Oracle, Persistence};
+use crate::oracle::{Oracle, WritePersistence};
 use crate::plan::NodeId;
 use crate::record::{DiskLoss, RunEvent, START_UNIX_MS};
 
 /// The extra tolerance when checking how far a timestamp is ahead of a clock, in milliseconds. It allows for
 /// rounding and for delays within a node.
-const ROUNDING_MARGIN_MS: u64 = 50;
+const TIMESTAMP_TOLERANCE_MS: u64 = 50;
 
 /// The time after which a node must have synced a timestamp to disk, so that a power loss cannot erase it. It
 /// is several times the longest sync interval of any plan.
-const SYNC_DELAY_US_MAX: u64 = 5_000_000;
+const TIMESTAMP_SYNC_DELAY_US_MAX: u64 = 5_000_000;
 
 /// How long after the last fault all clocks must be correct and trusted again, in microseconds.
-const FAULT_FREE_US_MIN: u64 = 15_000_000;
+const CLOCK_RECOVERY_AFTER_FAULTS_US: u64 = 15_000_000;
 
 /// Identifies one series of write sequence numbers: the replica ID, the incarnation (which increases with
 /// each restart) and the partition.
-type SequenceKey = (u16, u32, u16);
+type WriteSequenceKey = (u16, u32, u16);
 
 /// Checks the timestamps and the unique IDs (dots) that nodes assign to writes.
 ///
@@ -32,36 +32,43 @@ type SequenceKey = (u16, u32, u16);
 ///   run has been free of faults for a while.
 /// - Between two restarts, a node numbers its writes to each partition without gaps or repeats.
 #[derive(Default)]
-pub(crate) struct TimestampsAndDots {
+pub(crate) struct TimestampAndWriteIdInvariant {
     /// The timestamps that each node has issued and cannot have lost, in increasing order. Each pair is the
     /// simulated time in microseconds and the hybrid logical clock value.
-    timestamps: BTreeMap<NodeId, Vec<(u64, u64)>>,
-    last_sequence_numbers: BTreeMap<SequenceKey, u64>,
-    active_faults: BTreeSet<usize>,
+    retained_timestamps_by_node: BTreeMap<NodeId, Vec<(u64, u64)>>,
+    last_sequence_numbers: BTreeMap<WriteSequenceKey, u64>,
+    active_fault_indexes: BTreeSet<usize>,
     /// The time at which a fault last ended, in microseconds.
     last_fault_end_us: u64,
 }
 
-impl Invariant for TimestampsAndDots {
+impl Invariant for TimestampAndWriteIdInvariant {
     fn id(&self) -> &'static str {
         "I21"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::WriteStamped { node, replica, incarnation, partition, seq, hlc } => {
-                self.check_sequence_number((*replica, *incarnation, *partition), *seq)?;
-                self.check_timestamp_increases(*node, *hlc, at_us, oracle)?;
-                let is_quiet =
-                    self.active_faults.is_empty() && at_us > self.last_fault_end_us + FAULT_FREE_US_MIN;
-                check_not_too_far_ahead(*node, *hlc, at_us, is_quiet, oracle)
+            RunEvent::WriteTimestamped {
+                node,
+                replica_id,
+                incarnation,
+                partition,
+                sequence_number,
+                hlc_timestamp,
+            } => {
+                self.check_sequence_number((*replica_id, *incarnation, *partition), *sequence_number)?;
+                self.check_timestamp_increases(*node, *hlc_timestamp, at_us, oracle)?;
+                let is_quiet = self.active_fault_indexes.is_empty()
+                    && at_us > self.last_fault_end_us + CLOCK_RECOVERY_AFTER_FAULTS_US;
+                check_timestamp_not_too_far_ahead(*node, *hlc_timestamp, at_us, is_quiet, oracle)
             }
-            RunEvent::FaultStarted { fault, .. } => {
-                self.active_faults.insert(*fault);
+            RunEvent::FaultStarted { fault_index, .. } => {
+                self.active_fault_indexes.insert(*fault_index);
                 Ok(())
             }
-            RunEvent::FaultEnded { fault, .. } => {
-                self.active_faults.remove(fault);
+            RunEvent::FaultEnded { fault_index, .. } => {
+                self.active_fault_indexes.remove(fault_index);
                 self.last_fault_end_us = at_us;
                 Ok(())
             }
@@ -74,8 +81,8 @@ impl Invariant for TimestampsAndDots {
     }
 }
 
-impl TimestampsAndDots {
-    fn check_sequence_number(&mut self, key: SequenceKey, seq: u64) -> Result<(), String> {
+impl TimestampAndWriteIdInvariant {
+    fn check_sequence_number(&mut self, key: WriteSequenceKey, seq: u64) -> Result<(), String> {
         let last = self.last_sequence_numbers.insert(key, seq).unwrap_or_default();
         if seq == last + 1 {
             return Ok(());
@@ -92,7 +99,7 @@ impl TimestampsAndDots {
         at_us: u64,
         oracle: &Oracle,
     ) -> Result<(), String> {
-        let stamps = self.timestamps.entry(node).or_default();
+        let stamps = self.retained_timestamps_by_node.entry(node).or_default();
         let plausible_ms_max = START_UNIX_MS + at_us / 1_000 + oracle.plan().shape.clock_offset_ms_max;
         // The bits above the 16-bit logical counter are the wall time in milliseconds. A node that issues a
         // plausible timestamp again may abandon those from its wrong clock.
@@ -110,15 +117,15 @@ impl TimestampsAndDots {
     }
 
     fn discard_lost_timestamps(&mut self, node: NodeId, loss: DiskLoss, at_us: u64, oracle: &Oracle) {
-        let Some(stamps) = self.timestamps.get_mut(&node) else { return };
+        let Some(stamps) = self.retained_timestamps_by_node.get_mut(&node) else { return };
         match loss {
-            DiskLoss::All | DiskLoss::SinceBackup { .. } => stamps.clear(),
-            DiskLoss::Unsynced | DiskLoss::OneRecord => stamps.retain(|(stamped_us, _)| {
-                let is_old = stamped_us + SYNC_DELAY_US_MAX < at_us;
+            DiskLoss::WholeDisk | DiskLoss::SinceBackup { .. } => stamps.clear(),
+            DiskLoss::UnsyncedWrites | DiskLoss::OneRecord => stamps.retain(|(stamped_us, _)| {
+                let is_old = stamped_us + TIMESTAMP_SYNC_DELAY_US_MAX < at_us;
                 is_old
-                    && oracle.nodes().retains_write(
+                    && oracle.cluster_history().must_retain_write(
                         node,
-                        Persistence::Logged,
+                        WritePersistence::AwaitingLogSync,
                         (*stamped_us, *stamped_us),
                         at_us,
                     )
@@ -129,7 +136,7 @@ impl TimestampsAndDots {
 
 /// Fails if the timestamp `hlc` is too far ahead of the time that the node's clock would show without faults.
 /// `is_quiet` is true if no fault has been active recently.
-fn check_not_too_far_ahead(
+fn check_timestamp_not_too_far_ahead(
     node: NodeId,
     hlc: u64,
     at_us: u64,
@@ -138,7 +145,7 @@ fn check_not_too_far_ahead(
 ) -> Result<(), String> {
     let shape = &oracle.plan().shape;
     // A timestamp that was issued while clocks disagreed may be up to twice the permitted offset ahead.
-    let ahead_ms_max = match oracle.nodes().had_clock_fault(node, 0, at_us) {
+    let ahead_ms_max = match oracle.cluster_history().had_clock_fault(node, 0, at_us) {
         false => shape.clock_offset_ms_max,
         true if is_quiet => 2 * shape.clock_offset_ms_max,
         true => return Ok(()),
@@ -146,7 +153,7 @@ fn check_not_too_far_ahead(
     let offset_ms = shape.clock_offsets_ms.get(usize::from(node.0)).copied().unwrap_or_default();
     let wall_ms = (START_UNIX_MS + at_us / 1_000).saturating_add_signed(offset_ms);
     let ahead_ms = (hlc >> 16).saturating_sub(wall_ms);
-    if ahead_ms > ahead_ms_max + ROUNDING_MARGIN_MS {
+    if ahead_ms > ahead_ms_max + TIMESTAMP_TOLERANCE_MS {
         return Err(format!("{node} issued a timestamp {ahead_ms} ms ahead of its own clock"));
     }
     Ok(())
@@ -159,18 +166,25 @@ mod tests {
     use crate::plan::Fault;
 
     fn stamp_write(
-        run: &mut TestRun<TimestampsAndDots>,
+        run: &mut TestRun<TimestampAndWriteIdInvariant>,
         incarnation: u32,
-        seq: u64,
+        sequence_number: u64,
         ms: u64,
     ) -> Result<(), String> {
-        let hlc = (START_UNIX_MS + ms) << 16;
-        run.record(RunEvent::WriteStamped { node: NODES[0], replica: 1, incarnation, partition: 0, seq, hlc })
+        let hlc_timestamp = (START_UNIX_MS + ms) << 16;
+        run.record(RunEvent::WriteTimestamped {
+            node: NODES[0],
+            replica_id: 1,
+            incarnation,
+            partition: 0,
+            sequence_number,
+            hlc_timestamp,
+        })
     }
 
     #[test]
     fn timestamps_must_increase() {
-        let mut run = TestRun::new(TimestampsAndDots::default());
+        let mut run = TestRun::new(TimestampAndWriteIdInvariant::default());
         stamp_write(&mut run, 1, 1, 10).unwrap();
         assert_eq!(stamp_write(&mut run, 1, 2, 11), Ok(()));
         assert!(stamp_write(&mut run, 1, 3, 11).is_err());
@@ -180,7 +194,7 @@ mod tests {
     fn timestamps_from_wrong_clock_may_be_abandoned() {
         for (first_ms, may_go_back) in [(600, false), (3_600_000, true)] {
             let step = Fault::ClockStep { node: NODES[0], by_ms: 3_600_000 };
-            let run = TestRun::new(TimestampsAndDots::default()).with_faults(&[step]);
+            let run = TestRun::new(TimestampAndWriteIdInvariant::default()).with_faults(&[step]);
             let mut run = run.modify_plan(|plan| plan.shape.clock_offset_ms_max = 500);
             run.start_fault(0).advance_ms(100);
             stamp_write(&mut run, 1, 1, first_ms).unwrap();
@@ -191,29 +205,29 @@ mod tests {
     #[test]
     fn corrected_clock_must_issue_correct_timestamps() {
         let step = Fault::ClockStep { node: NODES[0], by_ms: 3_600_000 };
-        let mut run = TestRun::new(TimestampsAndDots::default()).with_faults(&[step]);
+        let mut run = TestRun::new(TimestampAndWriteIdInvariant::default()).with_faults(&[step]);
         run.start_fault(0);
         stamp_write(&mut run, 1, 1, 3_600_000).unwrap();
-        run.end_fault(0).advance_ms(FAULT_FREE_US_MIN / 1_000 - 1);
+        run.end_fault(0).advance_ms(CLOCK_RECOVERY_AFTER_FAULTS_US / 1_000 - 1);
         assert_eq!(stamp_write(&mut run, 1, 2, 3_600_001), Ok(()), "it may not have heard yet");
         run.advance_ms(2);
         assert!(stamp_write(&mut run, 1, 3, 3_600_002).unwrap_err().contains("ahead"));
-        assert_eq!(stamp_write(&mut run, 1, 4, FAULT_FREE_US_MIN / 1_000), Ok(()));
+        assert_eq!(stamp_write(&mut run, 1, 4, CLOCK_RECOVERY_AFTER_FAULTS_US / 1_000), Ok(()));
     }
 
     #[test]
     fn synced_timestamp_must_survive_restart() {
         for (wait_ms, is_allowed) in [(10_000, false), (10, true)] {
-            let mut run = TestRun::new(TimestampsAndDots::default());
+            let mut run = TestRun::new(TimestampAndWriteIdInvariant::default());
             stamp_write(&mut run, 1, 1, 100).unwrap();
-            run.advance_ms(wait_ms).crash_and_restart(NODES[0], DiskLoss::Unsynced);
+            run.advance_ms(wait_ms).crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites);
             assert_eq!(stamp_write(&mut run, 2, 1, 50).is_ok(), is_allowed);
         }
     }
 
     #[test]
     fn rejects_timestamp_beyond_permitted_offset() {
-        let mut run = TestRun::new(TimestampsAndDots::default());
+        let mut run = TestRun::new(TimestampAndWriteIdInvariant::default());
         assert_eq!(stamp_write(&mut run, 1, 1, 500), Ok(()));
         assert!(stamp_write(&mut run, 1, 2, 700).is_err());
     }
@@ -221,10 +235,10 @@ mod tests {
     #[test]
     fn rejects_skipped_or_reused_sequence_number() {
         for seq in [1, 3] {
-            let mut run = TestRun::new(TimestampsAndDots::default());
+            let mut run = TestRun::new(TimestampAndWriteIdInvariant::default());
             stamp_write(&mut run, 1, 1, 10).unwrap();
             assert!(stamp_write(&mut run, 1, seq, 20).is_err(), "{seq}");
-            let mut run = TestRun::new(TimestampsAndDots::default());
+            let mut run = TestRun::new(TimestampAndWriteIdInvariant::default());
             stamp_write(&mut run, 1, 1, 10).unwrap();
             assert_eq!(stamp_write(&mut run, 2, 1, 20), Ok(()), "a start has numbers of its own");
         }

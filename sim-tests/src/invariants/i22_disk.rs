@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
-use crate::oracle::{Oracle, Persistence, TrackedRequest};
+use crate::oracle::{Oracle, TrackedRequest, WritePersistence};
 use crate::plan::{Action, Fault, NodeId};
 use crate::record::{NodeState, RequestResult, RunEvent};
 
@@ -12,40 +12,40 @@ use crate::record::{NodeState, RequestResult, RunEvent};
 /// This applies to synced writes immediately, and to buffered writes once the node must have attempted a
 /// sync. Retries and writes that may change nothing are exempt, because they need no disk access.
 #[derive(Default)]
-pub(crate) struct DiskFailure {
-    disk_failed_us: BTreeMap<NodeId, u64>,
-    last_down_us: BTreeMap<NodeId, u64>,
-    fault_started_us: BTreeMap<usize, u64>,
+pub(crate) struct DiskFailureInvariant {
+    disk_failure_us_by_node: BTreeMap<NodeId, u64>,
+    last_stop_us_by_node: BTreeMap<NodeId, u64>,
+    start_us_by_fault_index: BTreeMap<usize, u64>,
 }
 
-impl Invariant for DiskFailure {
+impl Invariant for DiskFailureInvariant {
     fn id(&self) -> &'static str {
         "I22"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::FaultStarted { fault, .. } => {
-                self.fault_started_us.insert(*fault, at_us);
+            RunEvent::FaultStarted { fault_index, .. } => {
+                self.start_us_by_fault_index.insert(*fault_index, at_us);
                 Ok(())
             }
-            RunEvent::FaultObserved { fault, .. } => {
-                let started_us = self.fault_started_us.get(fault);
-                let fault = oracle.plan().faults.get(*fault).map(|planned| &planned.fault);
+            RunEvent::FaultTookEffect { fault_index, .. } => {
+                let started_us = self.start_us_by_fault_index.get(fault_index);
+                let fault_index = oracle.plan().faults.get(*fault_index).map(|planned| &planned.fault);
                 if let Some(
                     Fault::FailedSync { node } | Fault::DiskFull { node } | Fault::DiskError { node },
-                ) = fault
+                ) = fault_index
                     // Ignore a fault that started before the node last went down. The node has checked its
                     // disk at startup since then.
-                    && self.last_down_us.get(node) < started_us
+                    && self.last_stop_us_by_node.get(node) < started_us
                 {
-                    self.disk_failed_us.entry(*node).or_insert(at_us);
+                    self.disk_failure_us_by_node.entry(*node).or_insert(at_us);
                 }
                 Ok(())
             }
             RunEvent::NodeStateChanged { node, state: NodeState::Down | NodeState::Exited } => {
-                self.disk_failed_us.remove(node);
-                self.last_down_us.insert(*node, at_us);
+                self.disk_failure_us_by_node.remove(node);
+                self.last_stop_us_by_node.insert(*node, at_us);
                 Ok(())
             }
             RunEvent::RequestCompleted {
@@ -62,17 +62,17 @@ impl Invariant for DiskFailure {
     }
 }
 
-impl DiskFailure {
+impl DiskFailureInvariant {
     fn check_acknowledgment(
         &self,
         node: NodeId,
         request: &TrackedRequest,
         oracle: &Oracle,
     ) -> Result<(), String> {
-        let Some(failed_us) = self.disk_failed_us.get(&node).copied() else { return Ok(()) };
-        let detected_us = failed_us + oracle.nodes().sync_delay_us_max();
-        if request.sent_us > detected_us
-            || (request.persistence() == Persistence::Synced && request.sent_us > failed_us)
+        let Some(failed_us) = self.disk_failure_us_by_node.get(&node).copied() else { return Ok(()) };
+        let detected_us = failed_us + oracle.cluster_history().sync_delay_us_max();
+        if request.sent_at_us > detected_us
+            || (request.persistence() == WritePersistence::Synced && request.sent_at_us > failed_us)
         {
             return Err(format!("{node} acknowledged request {} after its disk had failed", request.id.0));
         }
@@ -83,7 +83,10 @@ impl DiskFailure {
 /// Returns whether a request needs a disk write regardless of the session's current content.
 fn always_writes_to_disk(request: &TrackedRequest) -> bool {
     use Action::{Add, AddMember, Create, Login, Set};
-    matches!(request.planned.action, Create | Set { .. } | Add { .. } | AddMember { .. } | Login { .. })
+    matches!(
+        request.planned_operation.action,
+        Create | Set { .. } | Add { .. } | AddMember { .. } | Login { .. }
+    )
 }
 
 #[cfg(test)]
@@ -95,16 +98,16 @@ mod tests {
 
     const SET: Action = Action::Set { field: 1 };
 
-    fn run_with_failed_disk(write: PlannedOperation) -> TestRun<DiskFailure> {
+    fn run_with_failed_disk(write: PlannedOperation) -> TestRun<DiskFailureInvariant> {
         let fault = Fault::FailedSync { node: NODES[0] };
-        let mut run = TestRun::new(DiskFailure::default())
+        let mut run = TestRun::new(DiskFailureInvariant::default())
             .with_operations(&[default_op(Action::Create), write])
             .with_faults(&[fault]);
         run.ack_write(0, NODES[0]).start_fault(0).observe_fault(0);
         run
     }
 
-    fn acknowledge_write(run: &mut TestRun<DiskFailure>, node: NodeId) -> Result<(), String> {
+    fn acknowledge_write(run: &mut TestRun<DiskFailureInvariant>, node: NodeId) -> Result<(), String> {
         run.execute(1, RequestResult::Acknowledged { node })
     }
 
@@ -125,7 +128,7 @@ mod tests {
         );
         assert_eq!(
             acknowledge_write(
-                run_with_failed_disk(default_op(SET)).crash_and_restart(NODES[0], DiskLoss::Unsynced),
+                run_with_failed_disk(default_op(SET)).crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites),
                 NODES[0]
             ),
             Ok(())
@@ -135,10 +138,13 @@ mod tests {
     #[test]
     fn ignores_failure_of_disk_replaced_before_detection() {
         let fault = Fault::FailedSync { node: NODES[0] };
-        let mut run = TestRun::new(DiskFailure::default())
+        let mut run = TestRun::new(DiskFailureInvariant::default())
             .with_operations(&[default_op(Action::Create), default_op(SET)])
             .with_faults(&[fault]);
-        run.ack_write(0, NODES[0]).start_fault(0).crash_and_restart(NODES[0], DiskLoss::All).observe_fault(0);
+        run.ack_write(0, NODES[0])
+            .start_fault(0)
+            .crash_and_restart(NODES[0], DiskLoss::WholeDisk)
+            .observe_fault(0);
         assert_eq!(acknowledge_write(run.advance_ms(1_000), NODES[0]), Ok(()));
     }
 

@@ -12,14 +12,14 @@ use crate::record::{ObservedContent, ObservedState, RequestResult, RunEvent};
 ///
 /// A retry on another node or after a restart may be applied again, because only the process that handled the
 /// first request knows its idempotency key.
-pub(crate) struct IdempotentRetries;
+pub(crate) struct IdempotentRetryInvariant;
 
-impl Invariant for IdempotentRetries {
+impl Invariant for IdempotentRetryInvariant {
     fn id(&self) -> &'static str {
         "I23"
     }
 
-    fn check(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::RequestCompleted {
                 operation,
@@ -27,20 +27,24 @@ impl Invariant for IdempotentRetries {
                 result: RequestResult::Read { observed: ObservedState::Live(content), .. },
             } => {
                 let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
-                check_counter(request.planned.session, content, oracle)
+                check_counter_in_range(request.planned_operation.session, content, oracle)
             }
             RunEvent::SessionProbed { session, observed: ObservedState::Live(content), .. } => {
-                check_counter(*session, content, oracle)
+                check_counter_in_range(*session, content, oracle)
             }
             _ => Ok(()),
         }
     }
 }
 
-fn check_counter(session: SessionId, content: &ObservedContent, oracle: &Oracle) -> Result<(), String> {
-    let (counter_min, counter_max) = oracle.counter_range(session, &BTreeSet::new());
+fn check_counter_in_range(
+    session: SessionId,
+    content: &ObservedContent,
+    oracle: &Oracle,
+) -> Result<(), String> {
+    let (counter_min, counter_max) = oracle.possible_counter_range(session, &BTreeSet::new());
     let counter = content.counter;
-    if (counter_min..=counter_max).contains(&counter) || !oracle.is_planned(session) {
+    if (counter_min..=counter_max).contains(&counter) || !oracle.is_planned_session(session) {
         return Ok(());
     }
     Err(format!(
@@ -55,16 +59,16 @@ mod tests {
     use crate::plan::{Action, NodeId};
     use crate::record::DiskLoss;
 
-    fn run_with_retry_on(node: NodeId) -> TestRun<IdempotentRetries> {
+    fn run_with_retry_on(node: NodeId) -> TestRun<IdempotentRetryInvariant> {
         let plan =
             [default_op(Action::Create), default_op(Action::Add { amount: 4 }), default_op(Action::Read)];
-        let mut run = TestRun::new(IdempotentRetries).with_operations(&plan);
+        let mut run = TestRun::new(IdempotentRetryInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
         run.retry(1, RequestResult::Acknowledged { node }).unwrap();
         run
     }
 
-    fn read_counter(run: &mut TestRun<IdempotentRetries>, counter: i64) -> Result<(), String> {
+    fn read_counter(run: &mut TestRun<IdempotentRetryInvariant>, counter: i64) -> Result<(), String> {
         run.read(2, NODES[0], live_with(|content| content.counter = counter))
     }
 
@@ -84,8 +88,10 @@ mod tests {
     fn retry_after_restart_may_count_twice() {
         let plan =
             [default_op(Action::Create), default_op(Action::Add { amount: 4 }), default_op(Action::Read)];
-        let mut run = TestRun::new(IdempotentRetries).with_operations(&plan);
-        run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).crash_and_restart(NODES[0], DiskLoss::Unsynced);
+        let mut run = TestRun::new(IdempotentRetryInvariant).with_operations(&plan);
+        run.ack_write(0, NODES[0])
+            .ack_write(1, NODES[0])
+            .crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites);
         run.retry(1, RequestResult::Acknowledged { node: NODES[0] }).unwrap();
         assert_eq!(read_counter(&mut run, 8), Ok(()));
     }

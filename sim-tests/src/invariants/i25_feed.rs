@@ -15,59 +15,60 @@ use crate::record::{FeedEvent, Phase, RunEvent};
 /// durable attribute write and revocation, unless it later reported a gap in that partition. This also
 /// applies to a feed that delivered no events.
 #[derive(Default)]
-pub(crate) struct ChangeFeed {
+pub(crate) struct ChangeFeedInvariant {
     /// The events that each region's feed has reported, by region index.
-    feeds: BTreeMap<usize, FeedHistory>,
+    feeds_by_region: BTreeMap<usize, FeedHistory>,
     /// The partition of each session, as learned from any region's feed.
-    partitions: BTreeMap<SessionId, u32>,
-    reached_comparison: bool,
+    partitions_by_session: BTreeMap<SessionId, u32>,
+    has_reached_comparison_phase: bool,
 }
 
 /// The events that one region's change feed has reported so far.
 #[derive(Default)]
 struct FeedHistory {
-    reported_writes: BTreeSet<FeedWrite>,
-    reported_operations: BTreeSet<usize>,
+    reported_writes: BTreeSet<FeedWriteId>,
+    reported_operation_indexes: BTreeSet<usize>,
     revoked_sessions: BTreeSet<SessionId>,
     /// For each partition, the last time at which the feed reported that it had missed writes, in
     /// microseconds.
-    last_gap_us: BTreeMap<u32, u64>,
+    last_gap_us_by_partition: BTreeMap<u32, u64>,
 }
 
 /// Identifies a write in the change feed by its operation index, replica ID and time in milliseconds. The
 /// index alone is not enough, because an operation that was sent to several nodes can cause several writes.
-type FeedWrite = (usize, u32, u64);
+type FeedWriteId = (usize, u32, u64);
 
-impl Invariant for ChangeFeed {
+impl Invariant for ChangeFeedInvariant {
     fn id(&self) -> &'static str {
         "I25"
     }
 
-    fn check(&mut self, at_us: u64, run_event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, run_event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match run_event {
             RunEvent::FeedEventReceived { region, partition, event } => {
                 self.record_feed_event(at_us, *region, *partition, *event, oracle)
             }
             RunEvent::PhaseStarted(phase) => {
-                self.reached_comparison |= *phase == Phase::Comparison;
+                self.has_reached_comparison_phase |= *phase == Phase::Comparison;
                 Ok(())
             }
             _ => Ok(()),
         }
     }
 
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
-        if !self.reached_comparison || oracle.plan().level == Level::Core {
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
+        if !self.has_reached_comparison_phase || oracle.plan().level == Level::Core {
             return Ok(());
         }
         for region in 0..oracle.plan().shape.regions.len() {
-            let feed = self.feeds.entry(region).or_default();
-            for session in oracle.sessions() {
-                let gap_us = feed.latest_gap_us(self.partitions.get(&session));
+            let feed = self.feeds_by_region.entry(region).or_default();
+            for session in oracle.requested_sessions() {
+                let gap_us = feed.latest_gap_us(self.partitions_by_session.get(&session));
                 let mut required =
-                    oracle.possible_writes(session).filter(|request| oracle.must_survive(request));
+                    oracle.possible_writes(session).filter(|request| oracle.must_write_survive(request));
                 if let Some(request) = required.find(|request| {
-                    !may_be_missing(request, gap_us, oracle) && !feed.has_reported(request, oracle)
+                    !may_be_missing_from_feed(request, gap_us, oracle)
+                        && !feed.has_reported_if_required(request, oracle)
                 }) {
                     return Err(format!(
                         "the change feed of region {region} never reported request {} on {session}",
@@ -80,7 +81,7 @@ impl Invariant for ChangeFeed {
     }
 }
 
-impl ChangeFeed {
+impl ChangeFeedInvariant {
     fn record_feed_event(
         &mut self,
         at_us: u64,
@@ -89,19 +90,19 @@ impl ChangeFeed {
         event: FeedEvent,
         oracle: &Oracle,
     ) -> Result<(), String> {
-        let feed = self.feeds.entry(region).or_default();
+        let feed = self.feeds_by_region.entry(region).or_default();
         match event {
-            FeedEvent::Missed => drop(feed.last_gap_us.insert(partition, at_us)),
+            FeedEvent::WritesMissed => drop(feed.last_gap_us_by_partition.insert(partition, at_us)),
             FeedEvent::Revoked { session } => drop(feed.revoked_sessions.insert(session)),
-            FeedEvent::AttributeWritten { operation, replica, at_ms } => {
-                if let Some(planned) = oracle.plan().operations.get(operation) {
-                    self.partitions.insert(planned.session, partition);
+            FeedEvent::AttributeWritten { operation_index, replica_id, at_ms } => {
+                if let Some(planned) = oracle.plan().operations.get(operation_index) {
+                    self.partitions_by_session.insert(planned.session, partition);
                 }
-                feed.reported_operations.insert(operation);
-                if !feed.reported_writes.insert((operation, replica, at_ms)) {
+                feed.reported_operation_indexes.insert(operation_index);
+                if !feed.reported_writes.insert((operation_index, replica_id, at_ms)) {
                     return Err(format!(
-                        "the change feed of region {region} reported the write of request {operation} at \
-                         replica {replica} twice"
+                        "the change feed of region {region} reported the write of request {operation_index} at \
+                         replica {replica_id} twice"
                     ));
                 }
             }
@@ -115,24 +116,24 @@ impl FeedHistory {
     /// `partition` is `None`.
     fn latest_gap_us(&self, partition: Option<&u32>) -> Option<u64> {
         match partition {
-            Some(partition) => self.last_gap_us.get(partition).copied(),
-            None => self.last_gap_us.values().max().copied(),
+            Some(partition) => self.last_gap_us_by_partition.get(partition).copied(),
+            None => self.last_gap_us_by_partition.values().max().copied(),
         }
     }
 
     /// Returns whether the feed has reported `request`, or does not have to. It must report only creates,
     /// attribute writes and revocations.
-    fn has_reported(&self, request: &TrackedRequest, oracle: &Oracle) -> bool {
-        let session = request.planned.session;
-        match request.planned.action {
-            Action::Create | Action::Set { .. } => self.reported_operations.contains(&request.id.0),
+    fn has_reported_if_required(&self, request: &TrackedRequest, oracle: &Oracle) -> bool {
+        let session = request.planned_operation.session;
+        match request.planned_operation.action {
+            Action::Create | Action::Set { .. } => self.reported_operation_indexes.contains(&request.id.0),
             // Events identify a session by its key, which the watcher learns only from the create event.
             // Also, revoking a session that a global logout has already ended produces no event.
             Action::Revoke => {
                 let mut creates = oracle.create_requests(session).into_iter();
                 self.revoked_sessions.contains(&session)
-                    || !creates.any(|create| self.reported_operations.contains(&create.id.0))
-                    || oracle.may_be_logged_out(session)
+                    || !creates.any(|create| self.reported_operation_indexes.contains(&create.id.0))
+                    || oracle.may_be_ended_indirectly(session)
             }
             _ => true,
         }
@@ -144,15 +145,15 @@ impl FeedHistory {
 ///
 /// A revocation may also be omitted if another revocation of the session was sent before `gap_us`, because
 /// only the first one produces an event.
-fn may_be_missing(request: &TrackedRequest, gap_us: Option<u64>, oracle: &Oracle) -> bool {
+fn may_be_missing_from_feed(request: &TrackedRequest, gap_us: Option<u64>, oracle: &Oracle) -> bool {
     let Some(gap_us) = gap_us else { return false };
-    let is_before = |request: &TrackedRequest| request.sent_us <= gap_us;
-    let action = request.planned.action;
+    let is_before = |request: &TrackedRequest| request.sent_at_us <= gap_us;
+    let action = request.planned_operation.action;
     is_before(request)
         || action == Action::Revoke
             && oracle
-                .possible_writes(request.planned.session)
-                .any(|other| other.planned.action == action && is_before(other))
+                .possible_writes(request.planned_operation.session)
+                .any(|other| other.planned_operation.action == action && is_before(other))
 }
 
 #[cfg(test)]
@@ -162,13 +163,14 @@ mod tests {
     use crate::record::RequestResult;
 
     /// Returns a full-level run with one region, in which a session has been created and written.
-    fn run_with_writes() -> TestRun<ChangeFeed> {
+    fn run_with_writes() -> TestRun<ChangeFeedInvariant> {
         let plan =
             [synced_op(Action::Create), synced_op(Action::Set { field: 0 }), synced_op(Action::Revoke)];
-        let mut run = TestRun::new(ChangeFeed::default()).with_operations(&plan).modify_plan(|plan| {
-            plan.level = Level::Full;
-            plan.shape.regions.truncate(1);
-        });
+        let mut run =
+            TestRun::new(ChangeFeedInvariant::default()).with_operations(&plan).modify_plan(|plan| {
+                plan.level = Level::Full;
+                plan.shape.regions.truncate(1);
+            });
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
         run
     }
@@ -177,8 +179,8 @@ mod tests {
         RunEvent::FeedEventReceived { region: 0, partition: 3, event }
     }
 
-    fn write_event(operation: usize) -> RunEvent {
-        feed_event(FeedEvent::AttributeWritten { operation, replica: 1, at_ms: 5 })
+    fn write_event(operation_index: usize) -> RunEvent {
+        feed_event(FeedEvent::AttributeWritten { operation_index, replica_id: 1, at_ms: 5 })
     }
 
     #[test]
@@ -199,11 +201,11 @@ mod tests {
     fn gap_excuses_earlier_writes_in_its_partition() {
         let mut run = run_with_writes();
         run.record(write_event(0)).unwrap();
-        run.record(RunEvent::FeedEventReceived { region: 0, partition: 2, event: FeedEvent::Missed })
+        run.record(RunEvent::FeedEventReceived { region: 0, partition: 2, event: FeedEvent::WritesMissed })
             .unwrap();
         run.enter_phase(Phase::Comparison);
         assert!(run.finish().is_err(), "another partition");
-        run.record(feed_event(FeedEvent::Missed)).unwrap();
+        run.record(feed_event(FeedEvent::WritesMissed)).unwrap();
         assert_eq!(run.finish(), Ok(()));
         run.ack_write(2, NODES[0]);
         assert!(run.finish().is_err(), "the end came after what is missing");
@@ -214,7 +216,7 @@ mod tests {
         let mut run = run_with_writes();
         run.record(write_event(0)).unwrap();
         run.record(write_event(1)).unwrap();
-        run.ack_write(2, NODES[0]).record(feed_event(FeedEvent::Missed)).unwrap();
+        run.ack_write(2, NODES[0]).record(feed_event(FeedEvent::WritesMissed)).unwrap();
         run.retry(2, RequestResult::Acknowledged { node: NODES[0] }).unwrap();
         run.enter_phase(Phase::Comparison);
         assert_eq!(run.finish(), Ok(()));
@@ -225,23 +227,26 @@ mod tests {
         let mut run = run_with_writes();
         run.enter_phase(Phase::Comparison);
         assert!(run.finish().unwrap_err().contains("region 0"));
-        run.record(feed_event(FeedEvent::Missed)).unwrap();
+        run.record(feed_event(FeedEvent::WritesMissed)).unwrap();
         assert_eq!(run.finish(), Ok(()), "of which partition the session is nobody knows");
     }
 
     #[test]
     fn skips_check_at_core_level() {
-        let mut run = TestRun::new(ChangeFeed::default()).with_operations(&[synced_op(Action::Create)]);
+        let mut run =
+            TestRun::new(ChangeFeedInvariant::default()).with_operations(&[synced_op(Action::Create)]);
         run.ack_write(0, NODES[0]).enter_phase(Phase::Comparison);
         assert_eq!(run.finish(), Ok(()));
     }
 
     #[test]
     fn rejects_duplicate_event_for_same_write() {
-        let mut run = TestRun::new(ChangeFeed::default()).with_operations(&[default_op(Action::Create)]);
+        let mut run =
+            TestRun::new(ChangeFeedInvariant::default()).with_operations(&[default_op(Action::Create)]);
         run.record(write_event(0)).unwrap();
-        run.record(feed_event(FeedEvent::AttributeWritten { operation: 0, replica: 2, at_ms: 5 })).unwrap();
-        let event = FeedEvent::AttributeWritten { operation: 0, replica: 1, at_ms: 5 };
+        run.record(feed_event(FeedEvent::AttributeWritten { operation_index: 0, replica_id: 2, at_ms: 5 }))
+            .unwrap();
+        let event = FeedEvent::AttributeWritten { operation_index: 0, replica_id: 1, at_ms: 5 };
         run.record(RunEvent::FeedEventReceived { region: 1, partition: 3, event }).unwrap();
         assert!(run.record(write_event(0)).is_err());
     }

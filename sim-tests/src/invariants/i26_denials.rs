@@ -16,30 +16,33 @@ use crate::record::{ObservedState, RunEvent};
 ///
 /// The check is skipped during faults on individual links, because a peer may then respond for its whole
 /// region without having that region's latest writes.
-pub(crate) struct NoFalseDenials;
+pub(crate) struct NoFalseNotFoundInvariant;
 
-impl Invariant for NoFalseDenials {
+impl Invariant for NoFalseNotFoundInvariant {
     fn id(&self) -> &'static str {
         "I26"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         let RunEvent::RequestCompleted { operation, is_retry, .. } = event else { return Ok(()) };
-        let request =
-            oracle.request((*operation, *is_retry)).filter(|request| request.planned.action.presents_id());
-        let Some(request) = request.filter(|request| is_checkable(request, oracle)) else { return Ok(()) };
+        let request = oracle
+            .request((*operation, *is_retry))
+            .filter(|request| request.planned_operation.action.presents_session_id());
+        let Some(request) = request.filter(|request| is_not_found_response_checkable(request, oracle)) else {
+            return Ok(());
+        };
         let Some((node, ObservedState::Absent)) = oracle.state_observed_by(request) else { return Ok(()) };
-        let session = request.planned.session;
-        let holders = oracle.nodes().responsive_nodes(request.sent_us, at_us);
+        let session = request.planned_operation.session;
+        let holders = oracle.cluster_history().responsive_nodes(request.sent_at_us, at_us);
         let required: BTreeSet<RequestId> = holders
-            .flat_map(|holder| oracle.retained_local_writes(session, holder, request.sent_us, at_us))
+            .flat_map(|holder| oracle.retained_local_writes(session, holder, request.sent_at_us, at_us))
             .collect();
         let observation = SessionObservation {
             session,
-            observed: &ObservedState::Absent,
+            observed_state: &ObservedState::Absent,
             presented_id: request.presented_id,
             node,
-            until_us: at_us,
+            latest_read_time_us: at_us,
         };
         oracle
             .check_observation(observation, &required)
@@ -49,21 +52,21 @@ impl Invariant for NoFalseDenials {
 
 /// Returns whether a "not found" response to `request` can be checked. It cannot if individual links had
 /// faults, partitions may have moved, or the session may have been logged out.
-fn is_checkable(request: &TrackedRequest, oracle: &Oracle) -> bool {
-    let nodes = oracle.nodes();
-    let is_revoke = |other: &TrackedRequest| other.planned.action == Action::Revoke;
-    nodes.has_only_region_isolation(request.sent_us)
-        && (nodes.is_network_healthy() || request.planned.token == TokenChoice::None)
+fn is_not_found_response_checkable(request: &TrackedRequest, oracle: &Oracle) -> bool {
+    let nodes = oracle.cluster_history();
+    let is_revoke = |other: &TrackedRequest| other.planned_operation.action == Action::Revoke;
+    nodes.is_network_healthy_except_region_isolation(request.sent_at_us)
+        && (nodes.is_network_healthy() || request.planned_operation.token == TokenChoice::None)
         && !nodes.may_have_rebalanced()
-        && !oracle.possible_writes(request.planned.session).any(is_revoke)
-        && !oracle.may_be_logged_out(request.planned.session)
+        && !oracle.possible_writes(request.planned_operation.session).any(is_revoke)
+        && !oracle.may_be_ended_indirectly(request.planned_operation.session)
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op};
     use super::*;
-    use crate::plan::{Fault, PartitionMode, PlannedOperation};
+    use crate::plan::{Fault, NetworkPartitionMode, PlannedOperation};
     use crate::record::{IdVersion, Rejection};
 
     const READ: usize = 1;
@@ -73,7 +76,7 @@ mod tests {
     const TOUCH: usize = 5;
 
     /// Returns a run whose session was created on node 0, 20 seconds after the start.
-    fn run_with_faults(faults: &[Fault]) -> TestRun<NoFalseDenials> {
+    fn run_with_faults(faults: &[Fault]) -> TestRun<NoFalseNotFoundInvariant> {
         let read = default_op(Action::Read);
         let by_token = PlannedOperation { token: TokenChoice::Own, ..read };
         let rotate = default_op(Action::Rotate { grace_ms: 0 });
@@ -85,7 +88,7 @@ mod tests {
             default_op(Action::Revoke),
             default_op(Action::Touch),
         ];
-        let mut run = TestRun::new(NoFalseDenials).with_operations(&plan).with_faults(faults);
+        let mut run = TestRun::new(NoFalseNotFoundInvariant).with_operations(&plan).with_faults(faults);
         run.advance_ms(20_000).ack_write(0, NODES[0]);
         run
     }
@@ -96,7 +99,11 @@ mod tests {
             run_with_faults(&[]).read(READ, NODES[3], ObservedState::Absent).unwrap_err().contains("node 3")
         );
         assert!(run_with_faults(&[]).reject(TOUCH, Rejection::NotFound).is_err(), "nor to a writer");
-        assert_eq!(run_with_faults(&[]).reject(READ, Rejection::NotYet), Ok(()), "that is no denial");
+        assert_eq!(
+            run_with_faults(&[]).reject(READ, Rejection::CausalTokenNotReached),
+            Ok(()),
+            "that is no denial"
+        );
         let mut revoked = run_with_faults(&[]);
         revoked.ack_write(REVOKE, NODES[0]);
         assert_eq!(revoked.read(READ, NODES[3], ObservedState::Absent), Ok(()), "it has ended");
@@ -111,7 +118,8 @@ mod tests {
 
     #[test]
     fn applies_during_region_isolation_but_not_link_faults() {
-        let mut isolated = run_with_faults(&[Fault::RegionCut { region: 0, cut: PartitionMode::Drop }]);
+        let mut isolated =
+            run_with_faults(&[Fault::RegionCut { region: 0, cut: NetworkPartitionMode::Drop }]);
         isolated.start_fault(0);
         assert!(isolated.read(READ, NODES[3], ObservedState::Absent).is_err());
         assert_eq!(

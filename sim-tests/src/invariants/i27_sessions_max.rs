@@ -14,18 +14,18 @@ use crate::record::{ObservedState, RunEvent};
 ///
 /// A session does not count if its login may have been lost in a disk failure, because the principal's
 /// session list may have lost it too.
-pub(crate) struct SessionLimit;
+pub(crate) struct SessionsPerPrincipalInvariant;
 
-impl Invariant for SessionLimit {
+impl Invariant for SessionsPerPrincipalInvariant {
     fn id(&self) -> &'static str {
         "I27"
     }
 
-    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
         let Some(allowed) = oracle.plan().shape.sessions_max else { return Ok(()) };
         let mut live: BTreeMap<(NodeId, String), Vec<SessionId>> = BTreeMap::new();
         for (session, node, _, observed, _) in oracle.final_probes() {
@@ -53,7 +53,7 @@ fn has_durable_login(session: SessionId, principal: &str, oracle: &Oracle) -> bo
         |action| matches!(action, Action::Login { principal: number } if format!("p{number}") == principal);
     oracle
         .session_requests(session)
-        .any(|request| is_login(request.planned.action) && oracle.must_survive(request))
+        .any(|request| is_login(request.planned_operation.action) && oracle.must_write_survive(request))
 }
 
 #[cfg(test)]
@@ -74,7 +74,7 @@ mod tests {
     fn finish_with_two_sessions(allowed: Option<u64>, second: ObservedState) -> Result<(), String> {
         let other = |action| PlannedOperation { session: SessionId(1), ..synced_op(action) };
         let plan = [synced_op(Action::Create), synced_op(LOGIN), other(Action::Create), other(LOGIN)];
-        let run = TestRun::new(SessionLimit).with_operations(&plan);
+        let run = TestRun::new(SessionsPerPrincipalInvariant).with_operations(&plan);
         let mut run = run.modify_plan(|plan| plan.shape.sessions_max = allowed);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).ack_write(2, NODES[0]).ack_write(3, NODES[0]);
         run.enter_phase(Phase::Comparison).probe(NODES[1], logged_in_state(), 1).unwrap();

@@ -2,43 +2,43 @@
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::oracle::redis::{KeyHistory, ObservedValue, Operation};
+use crate::oracle::redis::{KeyHistory, ObservedValue, RedisOperation};
 use crate::plan::redis::KeyKind;
 use crate::record::{RedisReply, RunEvent};
 
 /// Checks that an acknowledged Redis delete wins over every concurrent write, and that a request that loaded
 /// a session before its logout cannot save it again.
-pub(crate) struct RedisDeletes;
+pub(crate) struct RedisDeleteInvariant;
 
-impl Invariant for RedisDeletes {
+impl Invariant for RedisDeleteInvariant {
     fn id(&self) -> &'static str {
         "I28"
     }
 
-    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
-        oracle.check_redis_keys(check_deletes)
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
+        oracle.check_redis_keys(check_deletes_not_undone)
     }
 }
 
-fn check_deletes(history: &KeyHistory<'_>) -> Result<(), String> {
+fn check_deletes_not_undone(history: &KeyHistory<'_>) -> Result<(), String> {
     for observation in &history.observations {
-        let ObservedValue::Exactly(Some(id)) = observation.observed else { continue };
-        let Some(write) = history.operation(id) else { continue };
+        let ObservedValue::Exactly(Some(id)) = observation.observed_value else { continue };
+        let Some(write) = history.operation_by_request_id(id) else { continue };
         let reader = observation.operation;
         // A delete that found nothing need not leave a tombstone.
         let found_key =
-            |delete: &&Operation| !matches!(delete.reply, RedisReply::Nil | RedisReply::Integer(0));
+            |delete: &&RedisOperation| !matches!(delete.reply, RedisReply::Nil | RedisReply::Integer(0));
         for delete in
-            history.deletes().filter(found_key).filter(|delete| history.must_be_visible(delete, reader))
+            history.deletes().filter(found_key).filter(|delete| history.must_write_be_visible(delete, reader))
         {
             // Express sessions use the `never` rule, so no write may bring a deleted key back.
             let is_undone = history.key.kind == KeyKind::ExpressSession
                 || is_stale_write(history, write, delete)
-                || reader.is_final && loses_to_delete(history, write, delete);
+                || reader.is_final_read && must_write_lose_to_delete(history, write, delete);
             if is_undone {
                 return Err(format!("{reader} returned the value of {write} despite {delete}"));
             }
@@ -49,24 +49,33 @@ fn check_deletes(history: &KeyHistory<'_>) -> Result<(), String> {
 
 /// Returns whether `write` saves a PHP session that its connection had read before `delete` removed it. The
 /// `if_seen_absent` logout rule must discard such a write.
-fn is_stale_write(history: &KeyHistory<'_>, write: &Operation, delete: &Operation) -> bool {
-    let is_stale = |read: &Operation| {
+fn is_stale_write(history: &KeyHistory<'_>, write: &RedisOperation, delete: &RedisOperation) -> bool {
+    let is_stale = |read: &RedisOperation| {
         matches!(read.reply, RedisReply::Text(_))
             && read.precedes(delete)
             && delete.precedes(write)
-            && delete.request.region == write.request.region
-            && history.health.acts_as_single_server(read, write)
+            && delete.request.region_index == write.request.region_index
+            && history.cluster_health.must_act_as_single_server(read, write)
     };
     history.key.kind == KeyKind::PhpSession && history.preceding_read(write).is_some_and(is_stale)
 }
 
 /// Returns whether `delete` must win over `write`. It must if the write's node had seen neither that delete
 /// nor any delete that may be later.
-fn loses_to_delete(history: &KeyHistory<'_>, write: &Operation, delete: &Operation) -> bool {
-    let is_unseen =
-        |delete: &Operation| write.precedes(delete) || history.health.was_partitioned_between(delete, write);
-    let is_older = |other: &Operation| other.end.at_us + history.clock_skew_us_max() < delete.start.at_us;
+fn must_write_lose_to_delete(
+    history: &KeyHistory<'_>,
+    write: &RedisOperation,
+    delete: &RedisOperation,
+) -> bool {
+    let is_unseen = |delete: &RedisOperation| {
+        write.precedes(delete) || history.cluster_health.was_partitioned_between(delete, write)
+    };
+    let is_older = |other: &RedisOperation| {
+        other.acknowledged_at.at_us + history.clock_skew_us_max() < delete.sent_at.at_us
+    };
     is_unseen(delete)
         && history.deletes().all(|other| is_unseen(other) || is_older(other))
-        && history.health.were_clocks_healthy(0, delete.end.at_us.max(write.end.at_us))
+        && history
+            .cluster_health
+            .were_clocks_healthy(0, delete.acknowledged_at.at_us.max(write.acknowledged_at.at_us))
 }

@@ -12,18 +12,18 @@ use crate::record::RunEvent;
 ///
 /// This detects invented values and lost writes. It also covers read-your-writes within a region, TTLs, and
 /// the per-field merge of hashes and sets.
-pub(crate) struct RedisValues;
+pub(crate) struct RedisValueInvariant;
 
-impl Invariant for RedisValues {
+impl Invariant for RedisValueInvariant {
     fn id(&self) -> &'static str {
         "I29"
     }
 
-    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
         oracle.check_redis_keys(|history| {
             check_replies_match_writes(history).and_then(|()| check_final_reads_agree(history))
         })
@@ -31,22 +31,26 @@ impl Invariant for RedisValues {
 }
 
 fn check_replies_match_writes(history: &KeyHistory<'_>) -> Result<(), String> {
-    if let Some(operation) = history.malformed.first() {
+    if let Some(operation) = history.operations_with_malformed_reply.first() {
         return Err(format!("{operation} has a malformed reply"));
     }
-    let Some(unexplained) =
-        history.observations.iter().find(|observation| history.possible_sources(observation).is_empty())
+    let Some(unexplained) = history
+        .observations
+        .iter()
+        .find(|observation| history.possible_source_writes(observation).is_empty())
     else {
         return Ok(());
     };
     let reader = unexplained.operation;
     let mut writes = history.operations.iter().rev();
-    let latest = writes
-        .find(|write| history.overwrites(write, unexplained.slot) && history.must_be_visible(write, reader));
+    let latest = writes.find(|write| {
+        history.certainly_overwrites_slot(write, unexplained.slot)
+            && history.must_write_be_visible(write, reader)
+    });
     let after = latest.map(|write| format!(" after {write}")).unwrap_or_default();
     Err(format!(
         "{reader} saw {:?} in slot {}, which no write explains{after}",
-        unexplained.observed, unexplained.slot
+        unexplained.observed_value, unexplained.slot
     ))
 }
 
@@ -55,9 +59,9 @@ fn check_final_reads_agree(history: &KeyHistory<'_>) -> Result<(), String> {
         return Ok(());
     }
     let mut first_by_slot = BTreeMap::new();
-    for observation in history.observations.iter().filter(|observation| observation.operation.is_final) {
+    for observation in history.observations.iter().filter(|observation| observation.operation.is_final_read) {
         let first = *first_by_slot.entry(observation.slot).or_insert(observation);
-        if first.observed != observation.observed {
+        if first.observed_value != observation.observed_value {
             return Err(format!(
                 "{} and {} disagree at the end of the run",
                 first.operation, observation.operation

@@ -4,30 +4,30 @@ use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::oracle::redis::{KeyHistory, ObservedValue, Operation};
-use crate::plan::redis::{Command, KeyKind};
+use crate::oracle::redis::{KeyHistory, ObservedValue, RedisOperation};
+use crate::plan::redis::{KeyKind, WorkloadCommand};
 use crate::record::{RedisReply, RunEvent};
 
 /// Checks that Redis commands are atomic: counters are exact, no two commands replace the same version of a
 /// key, and no client sees half of a two-key transaction.
-pub(crate) struct RedisAtomicity;
+pub(crate) struct RedisAtomicityInvariant;
 
-impl Invariant for RedisAtomicity {
+impl Invariant for RedisAtomicityInvariant {
     fn id(&self) -> &'static str {
         "I30"
     }
 
-    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
         oracle.check_redis_keys(|history| match history.key.kind {
             // Atomicity is guaranteed only within a region, so skip keys that several regions write.
-            _ if history.key.home_region.is_none() => Ok(()),
-            KeyKind::Counter => check_counter(history),
+            _ if history.key.sole_writer_region.is_none() => Ok(()),
+            KeyKind::Counter => check_counter_is_exact(history),
             KeyKind::Pair => {
-                check_versions_replaced_once(history).and_then(|()| check_no_torn_transfer(history))
+                check_versions_replaced_once(history).and_then(|()| check_no_torn_pair_write(history))
             }
             _ => check_versions_replaced_once(history),
         })
@@ -37,17 +37,17 @@ impl Invariant for RedisAtomicity {
 /// Fails if two commands replaced the same version of a string, hash field or set member. This detects two
 /// holders of one lock, two `GETDEL`s of one value, and lost updates.
 fn check_versions_replaced_once(history: &KeyHistory<'_>) -> Result<(), String> {
-    let mut successors: BTreeMap<(u8, Option<usize>), Vec<&Operation>> = BTreeMap::new();
+    let mut successors: BTreeMap<(u8, Option<usize>), Vec<&RedisOperation>> = BTreeMap::new();
     for observation in &history.observations {
         let operation = observation.operation;
         // The version that an operation replaced is known only if exactly one write can explain its reply.
-        let [source] = history.possible_sources(observation)[..] else { continue };
-        if !history.overwrites(operation, observation.slot) {
+        let [source] = history.possible_source_writes(observation)[..] else { continue };
+        if !history.certainly_overwrites_slot(operation, observation.slot) {
             continue;
         }
         let rivals = successors.entry((observation.slot, source.map(|write| write.request.id))).or_default();
         if let Some(rival) =
-            rivals.iter().find(|rival| history.health.acts_as_single_server(rival, operation))
+            rivals.iter().find(|rival| history.cluster_health.must_act_as_single_server(rival, operation))
         {
             return Err(format!("{rival} and {operation} both replaced the same version"));
         }
@@ -58,19 +58,19 @@ fn check_versions_replaced_once(history: &KeyHistory<'_>) -> Result<(), String> 
 
 /// Fails if a reader saw different values in two keys that are always written together. They may differ only
 /// if the write failed, or if a fault had suspended the region's atomicity guarantee.
-fn check_no_torn_transfer(history: &KeyHistory<'_>) -> Result<(), String> {
+fn check_no_torn_pair_write(history: &KeyHistory<'_>) -> Result<(), String> {
     // Each operation on a pair contributes two consecutive observations, one per key.
     for pair in history.observations.chunks_exact(2) {
         let reader = pair[0].operation;
         let must_be_atomic = |seen: ObservedValue| match seen {
-            ObservedValue::Exactly(Some(id)) => history.operation(id).is_some_and(|write| {
-                write.is_acknowledged() && history.health.acts_as_single_server(write, reader)
+            ObservedValue::Exactly(Some(id)) => history.operation_by_request_id(id).is_some_and(|write| {
+                write.is_acknowledged() && history.cluster_health.must_act_as_single_server(write, reader)
             }),
             _ => true,
         };
-        if pair[0].observed != pair[1].observed
-            && must_be_atomic(pair[0].observed)
-            && must_be_atomic(pair[1].observed)
+        if pair[0].observed_value != pair[1].observed_value
+            && must_be_atomic(pair[0].observed_value)
+            && must_be_atomic(pair[1].observed_value)
         {
             return Err(format!("{reader} saw half of a transfer"));
         }
@@ -80,28 +80,34 @@ fn check_no_torn_transfer(history: &KeyHistory<'_>) -> Result<(), String> {
 
 /// Fails if a counter lost an increment, counted more increments than were sent, or differs between regions
 /// at the end of the run.
-fn check_counter(history: &KeyHistory<'_>) -> Result<(), String> {
-    let increments = || history.operations.iter().filter(|other| other.request.command == Command::Increment);
+fn check_counter_is_exact(history: &KeyHistory<'_>) -> Result<(), String> {
+    let increments =
+        || history.operations.iter().filter(|other| other.request.command == WorkloadCommand::Increment);
     let mut final_count = None;
     for operation in history.operations.iter().filter(|operation| operation.is_acknowledged()) {
-        let count = parse_count(operation).ok_or_else(|| format!("{operation} has a malformed reply"))?;
+        let count =
+            parse_counter_reply(operation).ok_or_else(|| format!("{operation} has a malformed reply"))?;
         if count > increments().filter(|increment| !operation.precedes(increment)).count() {
             return Err(format!("{operation} counts more increments than were sent"));
         }
-        if operation.is_final
+        if operation.is_final_read
             && history.is_stable_during_final_reads()
             && *final_count.get_or_insert(count) != count
         {
             return Err(format!("{operation} disagrees with another region at the end of the run"));
         }
         for increment in increments().filter(|increment| increment.request.id != operation.request.id) {
-            let Some(earlier_count) = parse_count(increment) else { continue };
-            let from_us = increment.start.at_us.min(operation.start.at_us);
-            let until_us = increment.end.at_us.max(operation.end.at_us);
+            let Some(earlier_count) = parse_counter_reply(increment) else { continue };
+            let from_us = increment.sent_at.at_us.min(operation.sent_at.at_us);
+            let until_us = increment.acknowledged_at.at_us.max(operation.acknowledged_at.at_us);
             let is_lost = increment.precedes(operation) && count < earlier_count;
             let is_repeated = !operation.is_read() && count == earlier_count;
             if (is_lost || is_repeated)
-                && history.health.acts_as_single_server_during(increment.request.region, from_us, until_us)
+                && history.cluster_health.must_act_as_single_server_during(
+                    increment.request.region_index,
+                    from_us,
+                    until_us,
+                )
             {
                 return Err(format!("the result of {operation} does not include {increment}"));
             }
@@ -110,7 +116,7 @@ fn check_counter(history: &KeyHistory<'_>) -> Result<(), String> {
     Ok(())
 }
 
-fn parse_count(operation: &Operation) -> Option<usize> {
+fn parse_counter_reply(operation: &RedisOperation) -> Option<usize> {
     match &operation.reply {
         RedisReply::Nil => Some(0),
         RedisReply::Integer(count) => usize::try_from(*count).ok(),

@@ -4,51 +4,52 @@ use std::collections::BTreeSet;
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::oracle::redis::{KeyHistory, Operation};
-use crate::plan::redis::{Command, KeyKind};
+use crate::oracle::redis::{KeyHistory, RedisOperation};
+use crate::plan::redis::{KeyKind, WorkloadCommand};
 use crate::record::RunEvent;
 
 /// The latency limit for a Redis command in a healthy region. A command that waited for an unresponsive peer
 /// exceeds it, because that wait takes 300 ms.
-const LATENCY_US_MAX: u64 = 280_000;
+const COMMAND_LATENCY_US_MAX: u64 = 280_000;
 
 /// Checks that Redis commands succeed promptly in a healthy region, whatever happens to other regions. Reads
 /// of keys that the region may not store are exempt.
-pub(crate) struct RedisLocalFirst;
+pub(crate) struct RedisRegionIndependenceInvariant;
 
-impl Invariant for RedisLocalFirst {
+impl Invariant for RedisRegionIndependenceInvariant {
     fn id(&self) -> &'static str {
         "I31"
     }
 
-    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
         // Replies are sent in order, so one read that queries other regions may delay its whole pipeline.
         let mut may_wait = BTreeSet::new();
         oracle.check_redis_keys(|history| {
             let remote = history
                 .operations
                 .iter()
-                .filter(|read| may_query_other_regions(read) && !is_known_in_region(history, read));
-            may_wait.extend(remote.map(|read| read.request.pipeline));
+                .filter(|read| may_query_other_regions(read) && !is_key_known_in_region(history, read));
+            may_wait.extend(remote.map(|read| read.request.pipeline_first_request_id));
             Ok(())
         })?;
         oracle.check_redis_keys(|history| {
-            let is_late = |operation: &Operation| {
+            let is_late = |operation: &RedisOperation| {
                 // Commands on one key run sequentially, so allow extra time for each earlier command in the
                 // pipeline.
-                let pipeline_position = (operation.request.id - operation.request.pipeline) as u64;
-                operation.returned_us - operation.start.at_us
-                    > LATENCY_US_MAX + pipeline_position * LATENCY_US_MAX / 4
+                let pipeline_position =
+                    (operation.request.id - operation.request.pipeline_first_request_id) as u64;
+                operation.returned_at_us - operation.sent_at.at_us
+                    > COMMAND_LATENCY_US_MAX + pipeline_position * COMMAND_LATENCY_US_MAX / 4
             };
             let violation = history.operations.iter().find(|operation| {
                 (!operation.is_acknowledged() || is_late(operation))
-                    && !operation.is_final
-                    && !may_wait.contains(&operation.request.pipeline)
-                    && history.health.was_healthy_during(operation)
+                    && !operation.is_final_read
+                    && !may_wait.contains(&operation.request.pipeline_first_request_id)
+                    && history.cluster_health.was_region_healthy_during(operation)
             });
             violation.map_or(Ok(()), |operation| {
                 Err(format!("{operation} failed or was too slow in a healthy region"))
@@ -59,13 +60,13 @@ impl Invariant for RedisLocalFirst {
 
 /// Returns whether a command queries other regions when its key is not found locally. Reads do so. `GETDEL`
 /// does too, because it typically redeems a one-time token that another region may have written.
-fn may_query_other_regions(operation: &Operation) -> bool {
-    operation.is_read() || operation.request.command == Command::GetDel
+fn may_query_other_regions(operation: &RedisOperation) -> bool {
+    operation.is_read() || operation.request.command == WorkloadCommand::GetDel
 }
 
 /// Returns whether the region that served `read` must already store the key, or a tombstone for it. Only
 /// session keys are sure to have a tombstone after a delete.
-fn is_known_in_region(history: &KeyHistory<'_>, read: &Operation) -> bool {
+fn is_key_known_in_region(history: &KeyHistory<'_>, read: &RedisOperation) -> bool {
     let is_session = matches!(history.key.kind, KeyKind::ExpressSession | KeyKind::PhpSession);
     let may_be_gone = history.key.kind == KeyKind::Set
         || history.key.kind == KeyKind::Hash
@@ -73,10 +74,11 @@ fn is_known_in_region(history: &KeyHistory<'_>, read: &Operation) -> bool {
             .operations
             .iter()
             .any(|other| (other.is_delete() || other.has_ttl()) && !read.precedes(other));
-    let creates = |write: &Operation| {
+    let creates = |write: &RedisOperation| {
         !write.is_delete()
-            && (history.overwrites(write, 0) || history.key.kind == KeyKind::Counter && !write.is_read())
+            && (history.certainly_overwrites_slot(write, 0)
+                || history.key.kind == KeyKind::Counter && !write.is_read())
     };
     (is_session || !may_be_gone)
-        && history.operations.iter().any(|write| creates(write) && history.must_be_visible(write, read))
+        && history.operations.iter().any(|write| creates(write) && history.must_write_be_visible(write, read))
 }

@@ -16,14 +16,14 @@ const REVOCATION_DELAY_US_MAX: u64 = 5_000_000;
 /// The check applies only if the region's internal links were healthy during those five seconds, and the
 /// revoking node kept running and still had the revocation. Nodes with clock or disk faults are exempt,
 /// because those faults delay writes by design.
-pub(crate) struct RegionalRevocation;
+pub(crate) struct RegionalRevocationDelayInvariant;
 
-impl Invariant for RegionalRevocation {
+impl Invariant for RegionalRevocationDelayInvariant {
     fn id(&self) -> &'static str {
         "I32"
     }
 
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::RequestCompleted {
                 operation,
@@ -31,7 +31,12 @@ impl Invariant for RegionalRevocation {
                 result: RequestResult::Read { node, observed: ObservedState::Live(_) },
             } => {
                 let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
-                check_not_revoked_in_region(*node, request.planned.session, (request.sent_us, at_us), oracle)
+                check_not_revoked_in_region(
+                    *node,
+                    request.planned_operation.session,
+                    (request.sent_at_us, at_us),
+                    oracle,
+                )
             }
             // A core-level probe reads the engine directly, so it does not count as a served request.
             RunEvent::SessionProbed { node, session, observed: ObservedState::Live(_), .. }
@@ -55,21 +60,24 @@ fn check_not_revoked_in_region(
     (sent_us, at_us): (u64, u64),
     oracle: &Oracle,
 ) -> Result<(), String> {
-    let nodes = oracle.nodes();
+    let nodes = oracle.cluster_history();
     let from_us = sent_us.saturating_sub(REVOCATION_DELAY_US_MAX);
     let is_healthy =
         |node| !nodes.had_clock_fault(node, 0, at_us) && !nodes.had_disk_fault(node, from_us, at_us);
     let enforceable_revocation = |request: &TrackedRequest| {
-        let (revoking_node, acknowledged_us) =
-            request.acknowledged_at().filter(|_| request.planned.action == Action::Revoke)?;
+        let (revoking_node, acknowledged_us) = request
+            .acknowledging_node_and_time()
+            .filter(|_| request.planned_operation.action == Action::Revoke)?;
         let is_enforceable = acknowledged_us < from_us
-            && nodes.region(revoking_node).is_some_and(|region| nodes.region(node) == Some(region))
-            && nodes.are_local_links_healthy(from_us, at_us)
-            && nodes.has_run_since(revoking_node, from_us)
-            && nodes.retains_write(
+            && nodes
+                .region_of_node(revoking_node)
+                .is_some_and(|region| nodes.region_of_node(node) == Some(region))
+            && nodes.were_intra_region_links_healthy(from_us, at_us)
+            && nodes.has_run_continuously_since(revoking_node, from_us)
+            && nodes.must_retain_write(
                 revoking_node,
                 request.persistence(),
-                (request.sent_us, acknowledged_us),
+                (request.sent_at_us, acknowledged_us),
                 at_us,
             )
             && is_healthy(revoking_node)

@@ -9,14 +9,14 @@ use crate::record::{RequestResult, RunEvent};
 ///
 /// The check applies only if the zone loss is the run's only fault, because any other fault could disable a
 /// second replica.
-pub(crate) struct ZoneFailureQuorum;
+pub(crate) struct ZoneFailureQuorumInvariant;
 
-impl Invariant for ZoneFailureQuorum {
+impl Invariant for ZoneFailureQuorumInvariant {
     fn id(&self) -> &'static str {
         "I33"
     }
 
-    fn check(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         let RunEvent::RequestCompleted {
             operation,
             is_retry,
@@ -30,9 +30,11 @@ impl Invariant for ZoneFailureQuorum {
             |region: usize| plan.shape.regions.get(region).is_some_and(|region| region.nodes >= 3);
         let is_checkable = matches!(&plan.faults[..], [only] if matches!(only.fault, Fault::ZoneLoss { .. }))
             && plan.shape.replicas_per_region >= 3
-            && oracle.nodes().region(*node).is_some_and(has_three_zones);
+            && oracle.cluster_history().region_of_node(*node).is_some_and(has_three_zones);
         match oracle.request((*operation, *is_retry)) {
-            Some(request) if is_checkable && request.planned.consistency == Consistency::LocalQuorum => {
+            Some(request)
+                if is_checkable && request.planned_operation.consistency == Consistency::LocalQuorum =>
+            {
                 Err(format!(
                     "{node} could not reach a quorum for request {operation}, although only one zone was down"
                 ))

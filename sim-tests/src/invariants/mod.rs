@@ -44,7 +44,7 @@ use std::collections::BTreeMap;
 
 use crate::oracle::Oracle;
 use crate::plan::{FaultClass, Plan};
-use crate::record::{RedisCounts, RequestCounts, RunEvent, Violation};
+use crate::record::{RedisRequestCounts, RequestCounts, RunEvent, Violation};
 
 /// A property that must be true in every simulated run.
 pub(crate) trait Invariant: Send {
@@ -56,13 +56,13 @@ pub(crate) trait Invariant: Send {
     ///
     /// # Errors
     /// Returns a description of the violation.
-    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String>;
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String>;
 
     /// Checks the conditions that apply only at the end of the run.
     ///
     /// # Errors
     /// Returns a description of the violation.
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
         let _ = oracle;
         Ok(())
     }
@@ -78,37 +78,37 @@ pub(crate) struct InvariantChecker {
 impl InvariantChecker {
     pub(crate) fn new(plan: &Plan) -> Self {
         let invariants: Vec<Box<dyn Invariant>> = vec![
-            Box::new(i06_no_resurrection::NoResurrection),
-            Box::new(i07_global_logout::GlobalLogout),
-            Box::new(i05_revocation_terminal::RevocationPermanence::default()),
-            Box::new(i12_rotation::Rotation),
-            Box::new(i13_receipts::Receipts::default()),
-            Box::new(i13_staleness::RevocationLag::default()),
-            Box::new(i08_expiry::Expiry),
-            Box::new(i09_deadlines::Deadlines::default()),
-            Box::new(i11_forged_tokens::ForgedTokens),
-            Box::new(i10_causal_tokens::CausalTokens),
-            Box::new(i04_quorum::QuorumReads),
-            Box::new(i23_retries::IdempotentRetries),
-            Box::new(i25_feed::ChangeFeed::default()),
-            Box::new(i26_denials::NoFalseDenials),
-            Box::new(i27_sessions_max::SessionLimit),
-            Box::new(i03_durability::Durability),
-            Box::new(i01_convergence::Convergence::default()),
-            Box::new(i14_membership::MembershipAgreement::default()),
-            Box::new(i15_fencing::Fencing),
-            Box::new(i16_removal::RecordRetention::default()),
-            Box::new(i17_liveness::Liveness::default()),
-            Box::new(i18_memory::BufferLimits),
-            Box::new(i20_poison::PoisonContainment),
-            Box::new(i21_clocks::TimestampsAndDots::default()),
-            Box::new(i22_disk::DiskFailure::default()),
-            Box::new(i28_redis_deletes::RedisDeletes),
-            Box::new(i29_redis_values::RedisValues),
-            Box::new(i30_redis_atomicity::RedisAtomicity),
-            Box::new(i31_redis_local_first::RedisLocalFirst),
-            Box::new(i32_current_reads::RegionalRevocation),
-            Box::new(i33_zones::ZoneFailureQuorum),
+            Box::new(i06_no_resurrection::NoResurrectionInvariant),
+            Box::new(i07_global_logout::GlobalLogoutInvariant),
+            Box::new(i05_revocation_terminal::RevocationPermanenceInvariant::default()),
+            Box::new(i12_rotation::IdRotationInvariant),
+            Box::new(i13_receipts::RevocationReceiptInvariant::default()),
+            Box::new(i13_staleness::RevocationLagInvariant::default()),
+            Box::new(i08_expiry::SessionExpiryInvariant),
+            Box::new(i09_deadlines::AbsoluteDeadlineInvariant::default()),
+            Box::new(i11_forged_tokens::ForgedTokenInvariant),
+            Box::new(i10_causal_tokens::CausalTokenInvariant),
+            Box::new(i04_quorum::QuorumReadInvariant),
+            Box::new(i23_retries::IdempotentRetryInvariant),
+            Box::new(i25_feed::ChangeFeedInvariant::default()),
+            Box::new(i26_denials::NoFalseNotFoundInvariant),
+            Box::new(i27_sessions_max::SessionsPerPrincipalInvariant),
+            Box::new(i03_durability::DurabilityInvariant),
+            Box::new(i01_convergence::ConvergenceInvariant::default()),
+            Box::new(i14_membership::MembershipAgreementInvariant::default()),
+            Box::new(i15_fencing::FencingInvariant),
+            Box::new(i16_removal::RecordRetentionInvariant::default()),
+            Box::new(i17_liveness::LivenessInvariant::default()),
+            Box::new(i18_memory::BufferLimitInvariant),
+            Box::new(i20_poison::InvalidEntryRejectionInvariant),
+            Box::new(i21_clocks::TimestampAndWriteIdInvariant::default()),
+            Box::new(i22_disk::DiskFailureInvariant::default()),
+            Box::new(i28_redis_deletes::RedisDeleteInvariant),
+            Box::new(i29_redis_values::RedisValueInvariant),
+            Box::new(i30_redis_atomicity::RedisAtomicityInvariant),
+            Box::new(i31_redis_local_first::RedisRegionIndependenceInvariant),
+            Box::new(i32_current_reads::RegionalRevocationDelayInvariant),
+            Box::new(i33_zones::ZoneFailureQuorumInvariant),
         ];
         Self { oracle: Oracle::new(plan), invariants }
     }
@@ -121,7 +121,7 @@ impl InvariantChecker {
             return Err(Violation { invariant, at_us, detail: detail.clone() });
         }
         for invariant in &mut self.invariants {
-            invariant.check(at_us, event, &self.oracle).map_err(|detail| Violation {
+            invariant.check_event(at_us, event, &self.oracle).map_err(|detail| Violation {
                 invariant: invariant.id(),
                 at_us,
                 detail,
@@ -130,9 +130,9 @@ impl InvariantChecker {
         Ok(())
     }
 
-    pub(crate) fn finish(&mut self, at_us: u64) -> Result<(), Violation> {
+    pub(crate) fn check_end_of_run(&mut self, at_us: u64) -> Result<(), Violation> {
         for invariant in &mut self.invariants {
-            invariant.finish(&self.oracle).map_err(|detail| Violation {
+            invariant.check_end_of_run(&self.oracle).map_err(|detail| Violation {
                 invariant: invariant.id(),
                 at_us,
                 detail,
@@ -145,7 +145,7 @@ impl InvariantChecker {
         self.oracle.request_counts()
     }
 
-    pub(crate) fn redis_counts(&self) -> RedisCounts {
+    pub(crate) fn redis_counts(&self) -> RedisRequestCounts {
         self.oracle.redis_counts()
     }
 

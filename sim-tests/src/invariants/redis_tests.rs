@@ -1,14 +1,14 @@
 //! Tests of the Redis invariants, using handwritten request histories.
 
-use super::i28_redis_deletes::RedisDeletes;
-use super::i29_redis_values::RedisValues;
-use super::i30_redis_atomicity::RedisAtomicity;
-use super::i31_redis_local_first::RedisLocalFirst;
+use super::i28_redis_deletes::RedisDeleteInvariant;
+use super::i29_redis_values::RedisValueInvariant;
+use super::i30_redis_atomicity::RedisAtomicityInvariant;
+use super::i31_redis_local_first::RedisRegionIndependenceInvariant;
 use super::testing::TestRun;
 use super::*;
-use crate::plan::redis::Command::{self, *};
-use crate::plan::redis::{Key, KeyKind};
-use crate::plan::{Fault, NodeId, PartitionMode};
+use crate::plan::redis::WorkloadCommand::{self, *};
+use crate::plan::redis::{KeyKind, WorkloadKey};
+use crate::plan::{Fault, NetworkPartitionMode, NodeId};
 use crate::record::RedisReply::{self, Array, Integer, Nil};
 use crate::record::{DiskLoss, NodeSample, NodeState, Phase, RedisRequest};
 
@@ -20,16 +20,20 @@ impl Invariant for AllRedisInvariants {
         "all"
     }
 
-    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
+    fn check_event(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
-    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
-        let invariants: [&mut dyn Invariant; 4] =
-            [&mut RedisDeletes, &mut RedisValues, &mut RedisAtomicity, &mut RedisLocalFirst];
-        invariants
-            .into_iter()
-            .try_for_each(|invariant| invariant.finish(oracle).map_err(|_| invariant.id().to_owned()))
+    fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
+        let invariants: [&mut dyn Invariant; 4] = [
+            &mut RedisDeleteInvariant,
+            &mut RedisValueInvariant,
+            &mut RedisAtomicityInvariant,
+            &mut RedisRegionIndependenceInvariant,
+        ];
+        invariants.into_iter().try_for_each(|invariant| {
+            invariant.check_end_of_run(oracle).map_err(|_| invariant.id().to_owned())
+        })
     }
 }
 
@@ -39,7 +43,7 @@ const SPLIT_REGION: usize = 1;
 /// Builds a history of requests on one key, in a cluster of three regions with three nodes each.
 struct HistoryBuilder {
     run: TestRun<AllRedisInvariants>,
-    key: Key,
+    key: WorkloadKey,
     next_id: usize,
     region: usize,
     /// The connection for subsequent requests. If it is `None`, each request uses its own connection.
@@ -49,10 +53,10 @@ struct HistoryBuilder {
 impl HistoryBuilder {
     fn new(kind: KeyKind) -> Self {
         let faults = [
-            Fault::RegionCut { region: 0, cut: PartitionMode::Drop },
-            Fault::Partition { left: vec![NodeId(0)], cut: PartitionMode::Drop },
+            Fault::RegionCut { region: 0, cut: NetworkPartitionMode::Drop },
+            Fault::Partition { left: vec![NodeId(0)], cut: NetworkPartitionMode::Drop },
         ];
-        let key = Key { kind, home_region: Some(0), number: 0 };
+        let key = WorkloadKey { kind, sole_writer_region: Some(0), number: 0 };
         Self {
             run: TestRun::new(AllRedisInvariants).with_faults(&faults),
             key,
@@ -62,14 +66,14 @@ impl HistoryBuilder {
         }
     }
 
-    fn send(&mut self, command: Command) -> usize {
+    fn send(&mut self, command: WorkloadCommand) -> usize {
         let id = self.next_id;
         self.next_id += 1;
         let request = RedisRequest {
             id,
-            pipeline: id,
-            connection: self.connection.unwrap_or(100 + id),
-            region: self.region,
+            pipeline_first_request_id: id,
+            connection_id: self.connection.unwrap_or(100 + id),
+            region_index: self.region,
             node: NodeId(3 * self.region as u16),
             key: self.key,
             command,
@@ -83,7 +87,7 @@ impl HistoryBuilder {
         self
     }
 
-    fn execute(&mut self, command: Command, reply: RedisReply) -> &mut Self {
+    fn execute(&mut self, command: WorkloadCommand, reply: RedisReply) -> &mut Self {
         let id = self.send(command);
         self.complete(id, reply)
     }
@@ -92,14 +96,19 @@ impl HistoryBuilder {
         self.execute(Set(None), text_reply("OK"))
     }
 
-    fn execute_concurrently(&mut self, command: Command, first: RedisReply, second: RedisReply) -> &mut Self {
+    fn execute_concurrently(
+        &mut self,
+        command: WorkloadCommand,
+        first: RedisReply,
+        second: RedisReply,
+    ) -> &mut Self {
         let ids = [self.send(command), self.send(command)];
         self.complete(ids[0], first).complete(ids[1], second)
     }
 
     fn in_region(&mut self, region: usize) -> &mut Self {
         // Selecting a region before the first request makes the key one that all regions may write.
-        self.key.home_region = self.key.home_region.filter(|_| self.next_id > 0);
+        self.key.sole_writer_region = self.key.sole_writer_region.filter(|_| self.next_id > 0);
         self.region = region;
         self
     }
@@ -149,13 +158,13 @@ fn string_key_history() -> HistoryBuilder {
 }
 
 fn crash_first_node(run: &mut TestRun<AllRedisInvariants>) -> &mut TestRun<AllRedisInvariants> {
-    run.crash_and_restart(NodeId(0), DiskLoss::Unsynced)
+    run.crash_and_restart(NodeId(0), DiskLoss::UnsyncedWrites)
 }
 
 fn crash_first_region(run: &mut TestRun<AllRedisInvariants>) -> &mut TestRun<AllRedisInvariants> {
     crash_first_node(run)
-        .crash_and_restart(NodeId(1), DiskLoss::Unsynced)
-        .crash_and_restart(NodeId(2), DiskLoss::Unsynced)
+        .crash_and_restart(NodeId(1), DiskLoss::UnsyncedWrites)
+        .crash_and_restart(NodeId(2), DiskLoss::UnsyncedWrites)
 }
 
 #[test]
@@ -282,9 +291,9 @@ fn hashes_merge_per_field() {
         let mut script = HistoryBuilder::new(KeyKind::Hash);
         script
             .in_region(0)
-            .execute(PutSlot(0), Integer(1))
+            .execute(PutFieldOrMember(0), Integer(1))
             .in_region(1)
-            .execute(PutSlot(2), Integer(1))
+            .execute(PutFieldOrMember(2), Integer(1))
             .final_read(text_array_reply(fields));
         script
     };
@@ -392,18 +401,22 @@ fn transfer_must_be_atomic_unless_it_failed() {
     let half = || Array(vec![text_reply("0"), Nil]);
     let empty = || Array(vec![Nil, Nil]);
     let mut torn = pair();
-    let transfer = torn.send(TransferInScript);
+    let transfer = torn.send(SetPairInScript);
     torn.execute(Read, half()).complete(transfer, empty()).assert_violates("I30");
     pair()
         .apply(crash_first_node)
-        .execute(TransferInScript, error_reply())
+        .execute(SetPairInScript, error_reply())
         .execute(Read, half())
         .assert_passes();
-    pair().execute(Watch, empty()).execute(TransferInMulti, empty()).execute(Commit(0), Nil).assert_passes();
     pair()
-        .execute(Watch, empty())
-        .execute(TransferInMulti, empty())
-        .execute(Commit(0), text_array_reply(&["OK", "OK"]))
+        .execute(WatchPair, empty())
+        .execute(SetPairInMulti, empty())
+        .execute(CommitWatchedPair(0), Nil)
+        .assert_passes();
+    pair()
+        .execute(WatchPair, empty())
+        .execute(SetPairInMulti, empty())
+        .execute(CommitWatchedPair(0), text_array_reply(&["OK", "OK"]))
         .assert_violates("I29");
 }
 

@@ -4,7 +4,7 @@ use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::{
     Action, Consistency, Durability, Fault, FaultClass, INITIAL_ATTRIBUTE, IdChoice, Level, NodeId, Plan,
-    PlannedFault, PlannedOperation, SessionId, TokenChoice, generate_plan, value_written_by,
+    PlannedFault, PlannedOperation, SessionId, TokenChoice, generate_plan, value_written_by_operation,
 };
 use crate::record::{
     DiskLoss, IdVersion, NodeState, ObservedContent, ObservedState, Phase, Rejection, RequestResult,
@@ -49,7 +49,7 @@ pub(super) fn synced_op(action: Action) -> PlannedOperation {
 /// Returns the content of a session that operation 0 created at the start of the run.
 pub(super) fn initial_content() -> ObservedContent {
     let deadline_ms = START_UNIX_MS + 3_600_000;
-    let attributes = [(INITIAL_ATTRIBUTE.to_owned(), value_written_by(0))].into();
+    let attributes = [(INITIAL_ATTRIBUTE.to_owned(), value_written_by_operation(0))].into();
     ObservedContent {
         absolute_deadline_ms: deadline_ms,
         expires_at_ms: deadline_ms,
@@ -116,12 +116,12 @@ impl<I: Invariant> TestRun<I> {
         let oracle = self.oracle.get_or_insert_with(|| Oracle::new(&self.plan));
         self.now_ms += 1;
         oracle.record_event(self.now_ms * 1_000, &event);
-        self.invariant.check(self.now_ms * 1_000, &event, oracle)
+        self.invariant.check_event(self.now_ms * 1_000, &event, oracle)
     }
 
     pub(super) fn finish(&mut self) -> Result<(), String> {
         let oracle = self.oracle.get_or_insert_with(|| Oracle::new(&self.plan));
-        self.invariant.finish(oracle)
+        self.invariant.check_end_of_run(oracle)
     }
 
     pub(super) fn send(&mut self, operation: usize) -> &mut Self {
@@ -151,7 +151,7 @@ impl<I: Invariant> TestRun<I> {
     }
 
     pub(super) fn time_out(&mut self, operation: usize) -> &mut Self {
-        self.execute(operation, RequestResult::Unknown).unwrap();
+        self.execute(operation, RequestResult::OutcomeUnknown).unwrap();
         self
     }
 
@@ -180,21 +180,21 @@ impl<I: Invariant> TestRun<I> {
         self.set_node_state(node, NodeState::Up)
     }
 
-    pub(super) fn start_fault(&mut self, fault: usize) -> &mut Self {
-        let class = self.fault_class(fault);
-        self.record(RunEvent::FaultStarted { fault, class }).unwrap();
+    pub(super) fn start_fault(&mut self, fault_index: usize) -> &mut Self {
+        let class = self.fault_class(fault_index);
+        self.record(RunEvent::FaultStarted { fault_index, class }).unwrap();
         self
     }
 
-    pub(super) fn end_fault(&mut self, fault: usize) -> &mut Self {
-        let class = self.fault_class(fault);
-        self.record(RunEvent::FaultEnded { fault, class }).unwrap();
+    pub(super) fn end_fault(&mut self, fault_index: usize) -> &mut Self {
+        let class = self.fault_class(fault_index);
+        self.record(RunEvent::FaultEnded { fault_index, class }).unwrap();
         self
     }
 
-    pub(super) fn observe_fault(&mut self, fault: usize) -> &mut Self {
-        let class = self.fault_class(fault);
-        self.record(RunEvent::FaultObserved { fault, class }).unwrap();
+    pub(super) fn observe_fault(&mut self, fault_index: usize) -> &mut Self {
+        let class = self.fault_class(fault_index);
+        self.record(RunEvent::FaultTookEffect { fault_index, class }).unwrap();
         self
     }
 

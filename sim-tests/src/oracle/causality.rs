@@ -6,26 +6,26 @@ use super::{Oracle, RequestId, TrackedRequest};
 
 impl Oracle {
     /// Returns whether `later` is known to have been applied on a replica that already had `earlier`.
-    fn has_seen(&self, later: &TrackedRequest, earlier: &TrackedRequest) -> bool {
+    fn is_causally_after(&self, later: &TrackedRequest, earlier: &TrackedRequest) -> bool {
         // A retry may be deduplicated and have no effect of its own, so it proves no more than the first
         // request does.
         if later.id.1 {
             return false;
         }
-        if later.token_writes.contains(&earlier.id) {
+        if later.writes_covered_by_token.contains(&earlier.id) {
             return true;
         }
         let (Some((node, later_us)), Some((earlier_node, earlier_us))) =
-            (later.applied_at(), earlier.applied_at())
+            (later.applying_node_and_time(), earlier.applying_node_and_time())
         else {
             return false;
         };
         node == earlier_node
-            && earlier_us < later.sent_us
-            && self.nodes().retains_write(
+            && earlier_us < later.sent_at_us
+            && self.cluster_history().must_retain_write(
                 node,
                 earlier.persistence(),
-                (earlier.sent_us, earlier_us),
+                (earlier.sent_at_us, earlier_us),
                 later_us,
             )
     }
@@ -35,7 +35,7 @@ impl Oracle {
     ///
     /// That is the case if a write in `required` matches `conflicts` and is causally after `earlier`. If the
     /// operation was retried, this must be true of each attempt that may have taken effect.
-    pub(super) fn is_superseded(
+    pub(super) fn is_write_superseded(
         &self,
         earlier: &TrackedRequest,
         required: &BTreeSet<RequestId>,
@@ -48,12 +48,12 @@ impl Oracle {
         let later = required.iter().filter(|id| id.0 != operation).filter_map(|id| self.request(*id));
         let later: Vec<&TrackedRequest> = later.filter(|request| conflicts(request)).collect();
         // The first request and its retry may have been seen by different conflicting writes.
-        effects.all(|effect| later.iter().any(|later| self.has_seen(later, effect)))
+        effects.all(|effect| later.iter().any(|later| self.is_causally_after(later, effect)))
     }
 
     /// Returns whether `other` may have been applied after `earlier`. Returns `false` if both requests belong
     /// to the same operation, or if `other` was applied before `earlier` was first sent.
-    pub(super) fn may_follow(&self, other: &TrackedRequest, earlier: &TrackedRequest) -> bool {
-        other.id.0 != earlier.id.0 && !other.was_applied_before(self.first_sent_us(earlier))
+    pub(super) fn may_be_applied_after(&self, other: &TrackedRequest, earlier: &TrackedRequest) -> bool {
+        other.id.0 != earlier.id.0 && !other.was_applied_before(self.first_attempt_sent_us(earlier))
     }
 }

@@ -8,37 +8,37 @@ use crate::plan::{Fault, FaultClass, Level, NodeId, Plan};
 use crate::record::{DiskLoss, NodeState, Phase, RunEvent};
 
 /// The extra time, beyond the configured sync interval, that a healthy node may need to sync a write to disk.
-const SYNC_SLACK_US: u64 = 250_000;
+const DISK_SYNC_MARGIN_US: u64 = 250_000;
 
 /// How long links may take to reconnect after a node starts or a network fault ends.
-const RECONNECT_US: u64 = 10_000_000;
+const RECONNECT_DELAY_US_MAX: u64 = 10_000_000;
 
 /// How long a node's clock may remain wrong after a clock fault ends.
-const CLOCK_RECOVERY_US: u64 = 10_000_000;
+const CLOCK_RECOVERY_US_MAX: u64 = 10_000_000;
 
 /// How a node stored a write, which determines when the write must have reached its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Persistence {
+pub(crate) enum WritePersistence {
     /// The node acknowledged the write as synced to disk.
     Synced,
     /// The write is in the node's write-ahead log, and reaches the disk with the next sync.
-    Logged,
+    AwaitingLogSync,
     /// The write may have arrived inside a whole record that was copied from a peer. Such a record bypasses
     /// the write-ahead log, and reaches the disk only with the next checkpoint.
-    Transferred,
+    AwaitingCheckpoint,
 }
 
 /// The history of every node and of the network between the nodes.
 #[derive(Debug)]
 pub(crate) struct ClusterHistory {
     plan: Plan,
-    nodes: BTreeMap<NodeId, NodeHistory>,
-    active_network_faults: BTreeSet<usize>,
+    node_histories: BTreeMap<NodeId, NodeHistory>,
+    active_network_fault_indexes: BTreeSet<usize>,
     network_healthy_since_us: u64,
     /// The time at which a network fault last ended.
     last_network_fault_end_us: Option<u64>,
     /// The period of each fault that can disrupt links within a region, by the fault's index in the plan.
-    local_network_faults: BTreeMap<usize, TimeSpan>,
+    intra_region_network_fault_spans: BTreeMap<usize, TimeSpan>,
     may_have_rebalanced: bool,
     /// The time at which each disk backup was taken, by the fault's index in the plan.
     backup_times_us: BTreeMap<usize, u64>,
@@ -47,18 +47,18 @@ pub(crate) struct ClusterHistory {
 impl ClusterHistory {
     pub(super) fn new(plan: &Plan) -> Self {
         let node = |region| NodeHistory {
-            region: Some(region),
+            region_index: Some(region),
             state: Some(NodeState::Up),
             ..NodeHistory::default()
         };
-        let nodes = plan.shape.nodes_with_regions().map(|(id, region)| (id, node(region))).collect();
+        let node_histories = plan.shape.nodes_with_regions().map(|(id, region)| (id, node(region))).collect();
         Self {
             plan: plan.clone(),
-            nodes,
-            active_network_faults: BTreeSet::new(),
+            node_histories,
+            active_network_fault_indexes: BTreeSet::new(),
             network_healthy_since_us: 0,
             last_network_fault_end_us: None,
-            local_network_faults: BTreeMap::new(),
+            intra_region_network_fault_spans: BTreeMap::new(),
             may_have_rebalanced: false,
             backup_times_us: BTreeMap::new(),
         }
@@ -69,21 +69,23 @@ impl ClusterHistory {
             RunEvent::NodeStateChanged { node, state } => self.node_mut(*node).set_state(at_us, *state),
             RunEvent::DiskDataLost { node, loss } => {
                 let data_loss = match loss {
-                    DiskLoss::Unsynced => DataLoss::Unsynced,
-                    DiskLoss::OneRecord | DiskLoss::All => DataLoss::AnyWrite,
-                    DiskLoss::SinceBackup { fault } => {
-                        DataLoss::SinceBackup(self.backup_times_us.get(fault).copied().unwrap_or_default())
-                    }
+                    DiskLoss::UnsyncedWrites => DataLoss::UnsyncedWrites,
+                    DiskLoss::OneRecord | DiskLoss::WholeDisk => DataLoss::AnyWrite,
+                    DiskLoss::SinceBackup { fault_index } => DataLoss::WritesSinceBackup(
+                        self.backup_times_us.get(fault_index).copied().unwrap_or_default(),
+                    ),
                 };
                 self.node_mut(*node).data_losses.push((at_us, data_loss));
             }
             RunEvent::HandoverCompleted { node } => {
                 let node = self.node_mut(*node);
-                node.handover_times_us.push(at_us);
+                node.handover_completion_times_us.push(at_us);
                 node.data_losses.push((at_us, DataLoss::AnyWrite));
             }
-            RunEvent::FaultStarted { fault, class } => self.on_fault_started(at_us, *fault, *class),
-            RunEvent::FaultEnded { fault, class } => self.on_fault_ended(at_us, *fault, *class),
+            RunEvent::FaultStarted { fault_index, class } => {
+                self.on_fault_started(at_us, *fault_index, *class)
+            }
+            RunEvent::FaultEnded { fault_index, class } => self.on_fault_ended(at_us, *fault_index, *class),
             RunEvent::PhaseStarted(Phase::Heal) if self.plan.level == Level::Core => {
                 self.end_clock_faults(at_us)
             }
@@ -92,23 +94,23 @@ impl ClusterHistory {
     }
 
     fn node_mut(&mut self, node: NodeId) -> &mut NodeHistory {
-        self.nodes.entry(node).or_default()
+        self.node_histories.entry(node).or_default()
     }
 
     fn on_fault_started(&mut self, at_us: u64, fault_index: usize, class: FaultClass) {
         if is_network_fault(class) {
-            self.active_network_faults.insert(fault_index);
+            self.active_network_fault_indexes.insert(fault_index);
         }
-        self.may_have_rebalanced |= may_change_layout(class);
+        self.may_have_rebalanced |= may_move_partitions(class);
         let Some(planned) = self.plan.faults.get(fault_index).cloned() else { return };
         let span = TimeSpan { from_us: at_us, until_us: None };
         if is_network_fault(class) && class != FaultClass::RegionCut {
-            self.local_network_faults.insert(fault_index, span);
+            self.intra_region_network_fault_spans.insert(fault_index, span);
         }
         match planned.fault {
             Fault::FailedSync { node } | Fault::DiskFull { node } | Fault::DiskError { node } => {
                 let node = self.node_mut(node);
-                node.data_losses.push((at_us, DataLoss::Unsynced));
+                node.data_losses.push((at_us, DataLoss::UnsyncedWrites));
                 node.failed_disk_periods.push(span);
             }
             Fault::SlowDisk { node, by_ms } => {
@@ -117,7 +119,7 @@ impl ClusterHistory {
             Fault::ClockDrift { node, .. }
             | Fault::ClockStep { node, .. }
             | Fault::BootClockBack { node, .. } => {
-                self.node_mut(node).clock_faults.insert(fault_index, span);
+                self.node_mut(node).clock_fault_spans.insert(fault_index, span);
             }
             Fault::BackupRestored { .. } | Fault::OldSnapshot { .. } => {
                 self.backup_times_us.insert(fault_index, at_us);
@@ -131,8 +133,8 @@ impl ClusterHistory {
                 self.node_mut(node).data_losses.push((at_us, DataLoss::AnyWrite));
             }
             Fault::RegionLost { region } => {
-                let is_in_region = |node: &&mut NodeHistory| node.region == Some(region.into());
-                let lost = self.nodes.values_mut().filter(is_in_region);
+                let is_in_region = |node: &&mut NodeHistory| node.region_index == Some(region.into());
+                let lost = self.node_histories.values_mut().filter(is_in_region);
                 lost.for_each(|node| node.data_losses.push((at_us, DataLoss::AnyWrite)));
             }
             _ => {}
@@ -140,22 +142,24 @@ impl ClusterHistory {
     }
 
     fn on_fault_ended(&mut self, at_us: u64, fault_index: usize, class: FaultClass) {
-        self.local_network_faults.entry(fault_index).and_modify(|span| span.until_us = Some(at_us));
-        if self.active_network_faults.remove(&fault_index) {
+        self.intra_region_network_fault_spans
+            .entry(fault_index)
+            .and_modify(|span| span.until_us = Some(at_us));
+        if self.active_network_fault_indexes.remove(&fault_index) {
             self.last_network_fault_end_us = Some(at_us);
-            if self.active_network_faults.is_empty() {
+            if self.active_network_fault_indexes.is_empty() {
                 self.network_healthy_since_us = at_us;
             }
         }
         // At the core level, a clock keeps its accumulated drift until the heal phase.
         let is_clock_corrected = class != FaultClass::ClockDrift || self.plan.level == Level::Full;
-        for node in self.nodes.values_mut() {
-            if is_clock_corrected && let Some(span) = node.clock_faults.get_mut(&fault_index) {
+        for node in self.node_histories.values_mut() {
+            if is_clock_corrected && let Some(span) = node.clock_fault_spans.get_mut(&fault_index) {
                 span.until_us = Some(at_us);
             }
         }
         let slow = match self.plan.faults.get(fault_index).map(|planned| &planned.fault) {
-            Some(Fault::SlowDisk { node, .. }) => self.nodes.get_mut(node),
+            Some(Fault::SlowDisk { node, .. }) => self.node_histories.get_mut(node),
             _ => None,
         };
         if let Some((span, _)) = slow.and_then(|node| node.slow_disk_periods.last_mut()) {
@@ -165,50 +169,54 @@ impl ClusterHistory {
 
     /// Ends all clock faults that are still active at `at_us`.
     fn end_clock_faults(&mut self, at_us: u64) {
-        let spans = self.nodes.values_mut().flat_map(|node| node.clock_faults.values_mut());
+        let spans = self.node_histories.values_mut().flat_map(|node| node.clock_fault_spans.values_mut());
         spans.filter(|span| span.until_us.is_none()).for_each(|span| span.until_us = Some(at_us));
     }
 
     /// Returns the index of a node's region. Returns `None` if the node joined during the run, because its
     /// region is not recorded.
-    pub(crate) fn region(&self, node: NodeId) -> Option<usize> {
-        self.nodes.get(&node)?.region
+    pub(crate) fn region_of_node(&self, node: NodeId) -> Option<usize> {
+        self.node_histories.get(&node)?.region_index
     }
 
     /// Returns the nodes that may belong to `region`. This includes every node that joined during the run,
     /// because the region of such a node is not recorded.
-    pub(crate) fn nodes_in_region(&self, region: usize) -> impl Iterator<Item = NodeId> + '_ {
+    pub(crate) fn nodes_possibly_in_region(&self, region: usize) -> impl Iterator<Item = NodeId> + '_ {
         let may_be_in_region =
-            move |node: &NodeHistory| node.region.is_none_or(|node_region| node_region == region);
-        self.nodes.iter().filter(move |(_, node)| may_be_in_region(node)).map(|(id, _)| *id)
+            move |node: &NodeHistory| node.region_index.is_none_or(|node_region| node_region == region);
+        self.node_histories.iter().filter(move |(_, node)| may_be_in_region(node)).map(|(id, _)| *id)
     }
 
     /// Returns whether a node is running, whether or not it is ready.
     pub(crate) fn is_running(&self, node: NodeId) -> bool {
-        let state = self.nodes.get(&node).and_then(|node| node.state);
+        let state = self.node_histories.get(&node).and_then(|node| node.state);
         matches!(state, Some(NodeState::Up | NodeState::Unready))
     }
 
     /// Returns the time at which a node was removed from the cluster, unless it has rejoined since.
-    pub(crate) fn removed_us(&self, node: NodeId) -> Option<u64> {
-        self.nodes.get(&node)?.removed_us
+    pub(crate) fn removed_at_us(&self, node: NodeId) -> Option<u64> {
+        self.node_histories.get(&node)?.removed_at_us
     }
 
     /// Returns the times at which `node` finished a drain, by reporting that the other replicas have all of
     /// its data.
-    pub(crate) fn handover_times_us(&self, node: NodeId) -> &[u64] {
-        self.nodes.get(&node).map(|node| &*node.handover_times_us).unwrap_or_default()
+    pub(crate) fn handover_completion_times_us(&self, node: NodeId) -> &[u64] {
+        self.node_histories.get(&node).map(|node| &*node.handover_completion_times_us).unwrap_or_default()
     }
 
     /// Returns how many times a node started between `from_us` and `until_us`.
     pub(crate) fn restart_count(&self, node: NodeId, from_us: u64, until_us: u64) -> usize {
-        let starts = self.nodes.get(&node).map(|node| &*node.start_times_us).unwrap_or_default();
+        let starts = self.node_histories.get(&node).map(|node| &*node.start_times_us).unwrap_or_default();
         starts.iter().filter(|at_us| (from_us..=until_us).contains(*at_us)).count()
     }
 
     /// Returns the highest number of times that any one node started between `from_us` and `until_us`.
-    pub(crate) fn restart_count_max(&self, from_us: u64, until_us: u64) -> usize {
-        self.nodes.keys().map(|node| self.restart_count(*node, from_us, until_us)).max().unwrap_or_default()
+    pub(crate) fn highest_restart_count(&self, from_us: u64, until_us: u64) -> usize {
+        self.node_histories
+            .keys()
+            .map(|node| self.restart_count(*node, from_us, until_us))
+            .max()
+            .unwrap_or_default()
     }
 
     /// Returns whether any fault may have changed the membership, and so moved partitions between nodes.
@@ -218,7 +226,7 @@ impl ClusterHistory {
 
     /// Returns how long the network has been free of faults at `at_us`, or 0 during a network fault.
     pub(crate) fn network_healthy_for_us(&self, at_us: u64) -> u64 {
-        if self.active_network_faults.is_empty() {
+        if self.active_network_fault_indexes.is_empty() {
             at_us.saturating_sub(self.network_healthy_since_us)
         } else {
             0
@@ -227,24 +235,24 @@ impl ClusterHistory {
 
     /// Returns whether the network is healthy, apart from whole regions being isolated. Also requires that
     /// the last network fault ended long enough before `from_us` for links to reconnect.
-    pub(crate) fn has_only_region_isolation(&self, from_us: u64) -> bool {
+    pub(crate) fn is_network_healthy_except_region_isolation(&self, from_us: u64) -> bool {
         let class =
             |fault_index: &usize| self.plan.faults.get(*fault_index).map(|planned| planned.fault.class());
-        self.last_network_fault_end_us.is_none_or(|healed_us| healed_us + RECONNECT_US < from_us)
+        self.last_network_fault_end_us.is_none_or(|healed_us| healed_us + RECONNECT_DELAY_US_MAX < from_us)
             && self
-                .active_network_faults
+                .active_network_fault_indexes
                 .iter()
                 .all(|fault_index| class(fault_index) == Some(FaultClass::RegionCut))
     }
 
     /// Returns whether the links within every region were free of faults between `from_us` and `until_us`.
-    pub(crate) fn are_local_links_healthy(&self, from_us: u64, until_us: u64) -> bool {
-        !self.local_network_faults.values().any(|span| span.overlaps(from_us, until_us, 0))
+    pub(crate) fn were_intra_region_links_healthy(&self, from_us: u64, until_us: u64) -> bool {
+        !self.intra_region_network_fault_spans.values().any(|span| span.overlaps(from_us, until_us, 0))
     }
 
     /// Returns whether a node's disk was slow or rejected writes between `from_us` and `until_us`.
     pub(crate) fn had_disk_fault(&self, node: NodeId, from_us: u64, until_us: u64) -> bool {
-        self.nodes.get(&node).is_some_and(|node| {
+        self.node_histories.get(&node).is_some_and(|node| {
             let mut spans =
                 node.failed_disk_periods.iter().chain(node.slow_disk_periods.iter().map(|(span, _)| span));
             spans.any(|span| span.overlaps(from_us, until_us, 0))
@@ -252,17 +260,17 @@ impl ClusterHistory {
     }
 
     /// Returns whether a node has been running since `from_us`, without a restart or pause.
-    pub(crate) fn has_run_since(&self, node: NodeId, from_us: u64) -> bool {
+    pub(crate) fn has_run_continuously_since(&self, node: NodeId, from_us: u64) -> bool {
         let was_paused =
             |node: &NodeHistory| node.pauses.iter().any(|span| span.overlaps(from_us, u64::MAX, 0));
         self.is_running(node)
             && self.up_since_us(node) <= from_us
-            && !self.nodes.get(&node).is_some_and(was_paused)
+            && !self.node_histories.get(&node).is_some_and(was_paused)
     }
 
     /// Returns whether no network fault is currently active.
     pub(crate) fn is_network_healthy(&self) -> bool {
-        self.active_network_faults.is_empty()
+        self.active_network_fault_indexes.is_empty()
     }
 
     /// Returns the nodes that must respond promptly between `from_us` and `until_us`. These nodes are ready,
@@ -270,39 +278,39 @@ impl ClusterHistory {
     pub(crate) fn responsive_nodes(&self, from_us: u64, until_us: u64) -> impl Iterator<Item = NodeId> + '_ {
         let is_responsive = move |(id, node): &(&NodeId, &NodeHistory)| {
             let is_ready = node.state == Some(NodeState::Up)
-                && (node.start_times_us.is_empty() || node.up_since_us + RECONNECT_US < from_us);
+                && (node.start_times_us.is_empty() || node.up_since_us + RECONNECT_DELAY_US_MAX < from_us);
             let mut stalls = node
                 .pauses
                 .iter()
                 .chain(&node.failed_disk_periods)
                 .chain(node.slow_disk_periods.iter().map(|(span, _)| span));
             is_ready
-                && !stalls.any(|span| span.overlaps(from_us, until_us, RECONNECT_US))
+                && !stalls.any(|span| span.overlaps(from_us, until_us, RECONNECT_DELAY_US_MAX))
                 && !self.had_clock_fault(**id, from_us, until_us)
         };
-        self.nodes.iter().filter(is_responsive).map(|(id, _)| *id)
+        self.node_histories.iter().filter(is_responsive).map(|(id, _)| *id)
     }
 
     /// Returns the time at which a node last started.
     pub(crate) fn up_since_us(&self, node: NodeId) -> u64 {
-        self.nodes.get(&node).map_or(0, |node| node.up_since_us)
+        self.node_histories.get(&node).map_or(0, |node| node.up_since_us)
     }
 
     /// Returns the number of running nodes with a healthy clock at `at_us`, and the total number of nodes.
     pub(crate) fn count_healthy_clocks(&self, at_us: u64) -> (usize, usize) {
         let is_healthy = |id: &&NodeId| self.is_running(**id) && !self.had_clock_fault(**id, at_us, at_us);
-        (self.nodes.keys().filter(is_healthy).count(), self.nodes.len())
+        (self.node_histories.keys().filter(is_healthy).count(), self.node_histories.len())
     }
 
     /// Returns whether a fault may have affected a node's clock between `from_us` and `until_us`.
     pub(crate) fn had_clock_fault(&self, node: NodeId, from_us: u64, until_us: u64) -> bool {
-        let overlaps = |span: &TimeSpan| span.overlaps(from_us, until_us, CLOCK_RECOVERY_US);
-        self.nodes.get(&node).is_some_and(|node| node.clock_faults.values().any(overlaps))
+        let overlaps = |span: &TimeSpan| span.overlaps(from_us, until_us, CLOCK_RECOVERY_US_MAX);
+        self.node_histories.get(&node).is_some_and(|node| node.clock_fault_spans.values().any(overlaps))
     }
 
     /// Returns whether a fault may have affected any node's clock up to `until_us`.
     pub(crate) fn had_any_clock_fault(&self, until_us: u64) -> bool {
-        self.nodes.keys().any(|node| self.had_clock_fault(*node, 0, until_us))
+        self.node_histories.keys().any(|node| self.had_clock_fault(*node, 0, until_us))
     }
 
     /// Returns the clock jump that affects `node` at `at_us`: its size in milliseconds and its start time in
@@ -311,7 +319,7 @@ impl ClusterHistory {
     /// Returns `None` if there is no such jump. Also returns `None` if the node has had any other clock
     /// fault, because the total offset is then unknown.
     pub(crate) fn active_clock_step(&self, node: NodeId, at_us: u64) -> Option<(i64, u64)> {
-        let faults = &self.nodes.get(&node)?.clock_faults;
+        let faults = &self.node_histories.get(&node)?.clock_fault_spans;
         let (fault_index, span) = faults.iter().rfind(|(_, span)| span.overlaps(at_us, at_us, 0))?;
         match self.plan.faults.get(*fault_index)?.fault {
             Fault::ClockStep { by_ms, .. } if faults.len() == 1 => Some((by_ms, span.from_us)),
@@ -321,28 +329,32 @@ impl ClusterHistory {
 
     /// Returns whether a node must still have a write at `until_us`, given that it applied the write between
     /// `from_us` and `applied_us`.
-    pub(crate) fn retains_write(
+    pub(crate) fn must_retain_write(
         &self,
         node: NodeId,
-        persistence: Persistence,
+        persistence: WritePersistence,
         (from_us, applied_us): (u64, u64),
         until_us: u64,
     ) -> bool {
-        let Some(node) = self.nodes.get(&node) else { return true };
+        let Some(node) = self.node_histories.get(&node) else { return true };
         let is_on_disk = |at_us: u64| match persistence {
-            Persistence::Synced => true,
-            Persistence::Logged => node.is_synced(applied_us, at_us, self.sync_delay_us_max()),
-            Persistence::Transferred => {
-                node.is_synced(applied_us, at_us, self.sync_delay_us_max() + self.checkpoint_delay_us_max())
+            WritePersistence::Synced => true,
+            WritePersistence::AwaitingLogSync => {
+                node.must_write_be_synced(applied_us, at_us, self.sync_delay_us_max())
             }
+            WritePersistence::AwaitingCheckpoint => node.must_write_be_synced(
+                applied_us,
+                at_us,
+                self.sync_delay_us_max() + self.checkpoint_delay_us_max(),
+            ),
         };
         // Start at `from_us`, because the node may have applied the write and then lost it before the
         // response was recorded.
         let mut losses = node.data_losses.iter().filter(|(at_us, _)| (from_us..=until_us).contains(at_us));
         losses.all(|(at_us, data_loss)| match data_loss {
-            DataLoss::Unsynced => is_on_disk(*at_us),
+            DataLoss::UnsyncedWrites => is_on_disk(*at_us),
             DataLoss::AnyWrite => false,
-            DataLoss::SinceBackup(backup_us) => applied_us < *backup_us && is_on_disk(*backup_us),
+            DataLoss::WritesSinceBackup(backup_us) => applied_us < *backup_us && is_on_disk(*backup_us),
         })
     }
 
@@ -355,7 +367,7 @@ impl ClusterHistory {
     /// Returns the maximum time that a healthy node takes to sync a write to disk.
     pub(crate) fn sync_delay_us_max(&self) -> u64 {
         let shape = &self.plan.shape;
-        1_000 * shape.sync_interval_ms + 4 * shape.sync_us.us_max + SYNC_SLACK_US
+        1_000 * shape.sync_interval_ms + 4 * shape.sync_us.us_max + DISK_SYNC_MARGIN_US
     }
 }
 
@@ -379,7 +391,7 @@ fn is_network_fault(class: FaultClass) -> bool {
     )
 }
 
-fn may_change_layout(class: FaultClass) -> bool {
+fn may_move_partitions(class: FaultClass) -> bool {
     use FaultClass::{
         AddNode, BackupRestored, ClonedDisk, DrainNode, OldSnapshot, RegionLost, RemoveNode,
         RemovedNodeReturns, ReplaceNode, RetireNode, WipedNode,

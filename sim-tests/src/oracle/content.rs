@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest};
-use crate::plan::{Action, INITIAL_ATTRIBUTE, NodeId, SessionId, value_written_by};
+use crate::plan::{Action, INITIAL_ATTRIBUTE, NodeId, SessionId, value_written_by_operation};
 use crate::record::{IdVersion, ObservedContent, ObservedState};
 
 /// A session state that a node reported, together with the ID that was used, the node and the time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionObservation<'a> {
     pub(crate) session: SessionId,
-    pub(crate) observed: &'a ObservedState,
+    pub(crate) observed_state: &'a ObservedState,
     /// The session ID that the read sent. It is the session's original ID if the simulator inspected the node
     /// directly.
     pub(crate) presented_id: IdVersion,
     /// The node that reported the state, if it is known.
     pub(crate) node: Option<NodeId>,
     /// The latest time at which the state may have been read, in microseconds.
-    pub(crate) until_us: u64,
+    pub(crate) latest_read_time_us: u64,
 }
 
 impl Oracle {
@@ -30,32 +30,33 @@ impl Oracle {
         observation: SessionObservation<'_>,
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
-        let SessionObservation { session, observed, .. } = observation;
-        if !self.is_planned(session) {
+        let SessionObservation { session, observed_state, .. } = observation;
+        if !self.is_planned_session(session) {
             return Ok(());
         }
         let find_required = |action: Action| {
-            required
-                .iter()
-                .find(|id| self.request(**id).is_some_and(|request| request.planned.action == action))
+            required.iter().find(|id| {
+                self.request(**id).is_some_and(|request| request.planned_operation.action == action)
+            })
         };
         let reporter = observation.node.map_or_else(|| "a node".to_owned(), |node| node.to_string());
-        match observed {
+        match observed_state {
             ObservedState::Live(content) => {
                 if let Some((revoke, _)) = find_required(Action::Revoke) {
                     return Err(format!(
                         "{reporter} reports {session} as live, but request {revoke} revoked it"
                     ));
                 }
-                self.check_content(session, content, required)
+                self.check_session_content(session, content, required)
                     .map_err(|detail| format!("{reporter}: {detail}"))
             }
             ObservedState::Revoked => {
-                let mut revokes =
-                    self.possible_writes(session).filter(|request| request.planned.action == Action::Revoke);
+                let mut revokes = self
+                    .possible_writes(session)
+                    .filter(|request| request.planned_operation.action == Action::Revoke);
                 match revokes.next() {
                     Some(_) => Ok(()),
-                    None if self.may_be_logged_out(session) => Ok(()),
+                    None if self.may_be_ended_indirectly(session) => Ok(()),
                     None => {
                         Err(format!("{reporter} reports {session} as revoked, but no request revoked it"))
                     }
@@ -65,7 +66,7 @@ impl Oracle {
             // presented ID, or if the session has expired.
             ObservedState::Absent => match find_required(Action::Create) {
                 Some((create, _))
-                    if !self.may_not_know_id(session, observation.presented_id, required)
+                    if !self.may_id_be_unknown(session, observation.presented_id, required)
                         && !self.may_be_expired(observation, required) =>
                 {
                     Err(format!("{reporter} reports {session} as not found, but request {create} created it"))
@@ -73,17 +74,17 @@ impl Oracle {
                 _ => Ok(()),
             },
             // A revoked session has no current ID, so it must not be reported as rotated.
-            ObservedState::Rotated => match find_required(Action::Revoke) {
+            ObservedState::IdRotated => match find_required(Action::Revoke) {
                 Some((revoke, _)) => {
                     Err(format!("{reporter} reports {session} as rotated, but request {revoke} revoked it"))
                 }
                 None => Ok(()),
             },
-            ObservedState::Partial => Ok(()),
+            ObservedState::IncompleteRecord => Ok(()),
         }
     }
 
-    fn check_content(
+    fn check_session_content(
         &self,
         session: SessionId,
         content: &ObservedContent,
@@ -94,11 +95,11 @@ impl Oracle {
             self.check_attribute_value(session, name, value, required)?;
         }
         self.check_required_fields(session, content, required)?;
-        for member in &content.members {
-            self.check_member(session, member, required)?;
+        for member in &content.set_members {
+            self.check_set_member(session, member, required)?;
         }
         self.check_principal(session, content.principal.as_deref(), required)?;
-        let (counter_min, counter_max) = self.counter_range(session, required);
+        let (counter_min, counter_max) = self.possible_counter_range(session, required);
         if !(counter_min..=counter_max).contains(&content.counter) {
             let counter = content.counter;
             return Err(format!(
@@ -113,7 +114,9 @@ impl Oracle {
     fn check_initial_attribute(&self, session: SessionId, content: &ObservedContent) -> Result<(), String> {
         let initial_value = content.attributes.get(INITIAL_ATTRIBUTE);
         match initial_value.map(|initial_value| {
-            self.create_requests(session).iter().any(|create| value_written_by(create.id.0) == *initial_value)
+            self.create_requests(session)
+                .iter()
+                .any(|create| value_written_by_operation(create.id.0) == *initial_value)
         }) {
             Some(true) => Ok(()),
             Some(false) => Err(format!("{session} has an initial attribute that no create request wrote")),
@@ -133,16 +136,16 @@ impl Oracle {
         let operation = value.strip_prefix('v').and_then(|number| number.parse().ok());
         let changes_attribute = |request: &TrackedRequest| {
             changed_field(request)
-                .is_some_and(|field| matches!(field, Field::Attribute(_)) && field.has_name(name))
+                .is_some_and(|field| matches!(field, SessionField::Attribute(_)) && field.has_name(name))
         };
         let writers = self.possible_writes(session).filter(|request| Some(request.id.0) == operation);
         let mut writers = writers.filter(|request| {
-            changes_attribute(request) && matches!(request.planned.action, Action::Set { .. })
+            changes_attribute(request) && matches!(request.planned_operation.action, Action::Set { .. })
         });
         let Some(writer) = writers.next() else {
             return Err(format!("{name} of {session} is {value}, which no request wrote"));
         };
-        if self.is_superseded(writer, required, changes_attribute) {
+        if self.is_write_superseded(writer, required, changes_attribute) {
             return Err(format!("{name} of {session} is {value}, which a later write has replaced"));
         }
         Ok(())
@@ -157,21 +160,25 @@ impl Oracle {
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
         for id in required {
-            let Some(write) = self.request(*id).filter(|request| request.planned.session == session) else {
+            let Some(write) =
+                self.request(*id).filter(|request| request.planned_operation.session == session)
+            else {
                 continue;
             };
-            let Some(field) = changed_field(write).filter(|_| adds_field(write.planned.action)) else {
+            let Some(field) =
+                changed_field(write).filter(|_| action_sets_field(write.planned_operation.action))
+            else {
                 continue;
             };
             let is_present = match field {
-                Field::Attribute(_) => content.attributes.keys().any(|name| field.has_name(name)),
-                Field::Member(_) => content.members.iter().any(|name| field.has_name(name)),
-                Field::Login => content.principal.is_some(),
+                SessionField::Attribute(_) => content.attributes.keys().any(|name| field.has_name(name)),
+                SessionField::SetMember(_) => content.set_members.iter().any(|name| field.has_name(name)),
+                SessionField::Login => content.principal.is_some(),
             };
             let is_removal = |request: &TrackedRequest| {
                 changed_field(request) == Some(field)
-                    && !adds_field(request.planned.action)
-                    && self.may_follow(request, write)
+                    && !action_sets_field(request.planned_operation.action)
+                    && self.may_be_applied_after(request, write)
             };
             if !is_present && !self.possible_writes(session).any(is_removal) {
                 return Err(format!("{session} is missing the write of request {}", id.0));
@@ -182,7 +189,7 @@ impl Oracle {
 
     /// Checks that some request added `member` to the session's set, and that no write in `required` has
     /// removed it since.
-    fn check_member(
+    fn check_set_member(
         &self,
         session: SessionId,
         member: &str,
@@ -190,15 +197,16 @@ impl Oracle {
     ) -> Result<(), String> {
         let changes_member = |request: &TrackedRequest| {
             changed_field(request)
-                .is_some_and(|field| matches!(field, Field::Member(_)) && field.has_name(member))
+                .is_some_and(|field| matches!(field, SessionField::SetMember(_)) && field.has_name(member))
         };
-        let is_removal =
-            |request: &TrackedRequest| changes_member(request) && !adds_field(request.planned.action);
+        let is_removal = |request: &TrackedRequest| {
+            changes_member(request) && !action_sets_field(request.planned_operation.action)
+        };
         let mut additions = self
             .possible_writes(session)
-            .filter(|request| changes_member(request) && adds_field(request.planned.action));
+            .filter(|request| changes_member(request) && action_sets_field(request.planned_operation.action));
         // The set is add-wins: a member remains unless a removal has seen each of its additions.
-        if additions.any(|addition| !self.is_superseded(addition, required, is_removal)) {
+        if additions.any(|addition| !self.is_write_superseded(addition, required, is_removal)) {
             return Ok(());
         }
         Err(format!("{member} is in the set of {session}, but it was never added or was later removed"))
@@ -213,13 +221,13 @@ impl Oracle {
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
         let Some(principal) = principal else { return Ok(()) };
-        let is_login = |request: &TrackedRequest| changed_field(request) == Some(Field::Login);
-        let is_principal_login = |request: &&TrackedRequest| match request.planned.action {
+        let is_login = |request: &TrackedRequest| changed_field(request) == Some(SessionField::Login);
+        let is_principal_login = |request: &&TrackedRequest| match request.planned_operation.action {
             Action::Login { principal: number } => format!("p{number}") == principal,
             _ => false,
         };
         let mut logins = self.possible_writes(session).filter(is_principal_login);
-        if logins.any(|login| !self.is_superseded(login, required, is_login)) {
+        if logins.any(|login| !self.is_write_superseded(login, required, is_login)) {
             return Ok(());
         }
         Err(format!("{session} is logged in as {principal}, but that login never happened or was replaced"))
@@ -228,31 +236,33 @@ impl Oracle {
 
 /// A part of a session on which concurrent writes can conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Field {
+enum SessionField {
     Attribute(u8),
-    Member(u8),
+    SetMember(u8),
     Login,
 }
 
-impl Field {
+impl SessionField {
     fn has_name(self, name: &str) -> bool {
         match self {
             Self::Attribute(number) => name == format!("a{number}"),
-            Self::Member(number) => name == format!("m{number}"),
+            Self::SetMember(number) => name == format!("m{number}"),
             Self::Login => false,
         }
     }
 }
 
-fn changed_field(request: &TrackedRequest) -> Option<Field> {
-    match request.planned.action {
-        Action::Set { field } | Action::Remove { field } => Some(Field::Attribute(field)),
-        Action::AddMember { member } | Action::RemoveMember { member } => Some(Field::Member(member)),
-        Action::Login { .. } => Some(Field::Login),
+fn changed_field(request: &TrackedRequest) -> Option<SessionField> {
+    match request.planned_operation.action {
+        Action::Set { field } | Action::Remove { field } => Some(SessionField::Attribute(field)),
+        Action::AddMember { member } | Action::RemoveMember { member } => {
+            Some(SessionField::SetMember(member))
+        }
+        Action::Login { .. } => Some(SessionField::Login),
         _ => None,
     }
 }
 
-fn adds_field(action: Action) -> bool {
+fn action_sets_field(action: Action) -> bool {
     matches!(action, Action::Set { .. } | Action::AddMember { .. } | Action::Login { .. })
 }

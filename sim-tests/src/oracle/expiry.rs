@@ -9,7 +9,7 @@ use crate::plan::{Action, SessionId};
 
 /// Determines the smallest idle deadline extension that a node writes, which is the idle timeout divided by
 /// this number. A touch that would extend the deadline by less is skipped.
-const TOUCH_SKIP_DIVISOR: u64 = 20;
+const IDLE_TIMEOUT_DIVISOR_FOR_TOUCH_SKIP: u64 = 20;
 
 impl Oracle {
     /// Returns the maximum difference between two healthy clocks, plus a margin for rounding.
@@ -24,12 +24,14 @@ impl Oracle {
         observation: SessionObservation<'_>,
         required: &BTreeSet<RequestId>,
     ) -> bool {
-        let observed_us = observation.until_us;
+        let observed_us = observation.latest_read_time_us;
         let may_have_wrong_clock = match observation.node {
-            Some(node) => {
-                self.nodes().had_clock_fault(node, observed_us.saturating_sub(5_000_000), observed_us)
-            }
-            None => self.nodes().had_any_clock_fault(observed_us),
+            Some(node) => self.cluster_history().had_clock_fault(
+                node,
+                observed_us.saturating_sub(5_000_000),
+                observed_us,
+            ),
+            None => self.cluster_history().had_any_clock_fault(observed_us),
         };
         let Some(absolute_us) = self.absolute_deadline_us_min(observation.session) else { return true };
         let idle_us = 1_000 * self.plan().shape.idle_timeout_ms;
@@ -37,11 +39,14 @@ impl Oracle {
             .iter()
             .filter_map(|id| self.request(*id))
             .filter(|request| !self.may_have_used_wrong_clock(request));
-        let used_us = uses.filter_map(|request| match request.planned.action {
-            Action::Create => Some(self.first_sent_us(request)),
+        let used_us = uses.filter_map(|request| match request.planned_operation.action {
+            Action::Create => Some(self.first_attempt_sent_us(request)),
             // The node may have skipped this touch, so assume the earliest deadline that would allow the
             // skip.
-            Action::Touch => Some(self.first_sent_us(request).saturating_sub(idle_us / TOUCH_SKIP_DIVISOR)),
+            Action::Touch => Some(
+                self.first_attempt_sent_us(request)
+                    .saturating_sub(idle_us / IDLE_TIMEOUT_DIVISOR_FOR_TOUCH_SKIP),
+            ),
             _ => None,
         });
         let Some(used_us) = used_us.max() else { return true };
@@ -57,7 +62,7 @@ impl Oracle {
         if creates.iter().any(|create| self.may_have_used_wrong_clock(create)) {
             return None;
         }
-        let first_us = creates.iter().map(|create| create.sent_us).min()?;
+        let first_us = creates.iter().map(|create| create.sent_at_us).min()?;
         Some(first_us + 1_000 * self.plan().shape.absolute_timeout_ms)
     }
 
@@ -79,7 +84,7 @@ impl Oracle {
         // A create with an unknown result may have been applied as late as now.
         let applied_times_us = creates
             .iter()
-            .map(|create| create.applied_at().map_or(self.now_us, |(_, applied_us)| applied_us));
+            .map(|create| create.applying_node_and_time().map_or(self.now_us, |(_, applied_us)| applied_us));
         Some(
             applied_times_us.max()?
                 + 1_000 * self.plan().shape.absolute_timeout_ms
@@ -89,20 +94,20 @@ impl Oracle {
 
     /// Returns when the first attempt of a request's operation was sent. That time matters even for a retry,
     /// because a node responds to a duplicate with the first attempt's result.
-    pub(crate) fn first_sent_us(&self, request: &TrackedRequest) -> u64 {
+    pub(crate) fn first_attempt_sent_us(&self, request: &TrackedRequest) -> u64 {
         self.request((request.id.0, false))
-            .map_or(request.sent_us, |first| first.sent_us.min(request.sent_us))
+            .map_or(request.sent_at_us, |first| first.sent_at_us.min(request.sent_at_us))
     }
 
     /// Returns the time by which a session has certainly expired, considering only the writes sent before
     /// `from_us`. Returns `None` if there is no such time, for example because a write is still in flight.
     pub(crate) fn expiry_us_max(&self, session: SessionId, from_us: u64) -> Option<u64> {
         let mut idle_expiry_us = 0;
-        for request in self.possible_writes(session).filter(|request| request.sent_us < from_us) {
+        for request in self.possible_writes(session).filter(|request| request.sent_at_us < from_us) {
             // A write that is in flight or has an unknown result may still extend the idle deadline, so there
             // is no bound.
             let (_, applied_us) =
-                request.applied_at().filter(|_| !self.may_have_used_wrong_clock(request))?;
+                request.applying_node_and_time().filter(|_| !self.may_have_used_wrong_clock(request))?;
             idle_expiry_us = idle_expiry_us.max(applied_us + 1_000 * self.plan().shape.idle_timeout_ms);
         }
         let absolute_us = self.absolute_deadline_us_max(session)?;
@@ -111,15 +116,19 @@ impl Oracle {
 
     /// Returns the requests that may have created a session.
     pub(crate) fn create_requests(&self, session: SessionId) -> Vec<&TrackedRequest> {
-        self.possible_writes(session).filter(|request| request.planned.action == Action::Create).collect()
+        self.possible_writes(session)
+            .filter(|request| request.planned_operation.action == Action::Create)
+            .collect()
     }
 
     /// Returns whether the node that applied a request may have had a wrong clock. If that node is unknown,
     /// returns whether any node may have had one.
     fn may_have_used_wrong_clock(&self, request: &TrackedRequest) -> bool {
-        match request.applied_at() {
-            Some((node, applied_us)) => self.nodes().had_clock_fault(node, request.sent_us, applied_us),
-            None => self.nodes().had_any_clock_fault(self.now_us),
+        match request.applying_node_and_time() {
+            Some((node, applied_us)) => {
+                self.cluster_history().had_clock_fault(node, request.sent_at_us, applied_us)
+            }
+            None => self.cluster_history().had_any_clock_fault(self.now_us),
         }
     }
 }

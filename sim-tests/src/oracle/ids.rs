@@ -9,26 +9,26 @@ use crate::retry_policy::may_retry_on_other_node;
 
 /// A session ID that a node accepted or rejected, and the time span in which it did so.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct IdObservation {
+pub(crate) struct SessionIdObservation {
     pub(crate) session: SessionId,
-    pub(crate) id: IdVersion,
+    pub(crate) presented_id: IdVersion,
     /// The earliest and latest time at which the node may have checked the ID, in microseconds.
-    pub(crate) span_us: (u64, u64),
+    pub(crate) check_time_span_us: (u64, u64),
 }
 
 /// The maximum number of old IDs that a session remembers after rotations have replaced them.
-const REPLACED_IDS_MAX: usize = 8;
+const REMEMBERED_OLD_IDS_MAX: usize = 8;
 
 impl Oracle {
     /// Returns the requests that may have replaced (rotated) the session's ID, each with the old ID's grace
     /// period in microseconds.
-    fn rotations(&self, session: SessionId) -> impl Iterator<Item = (&TrackedRequest, u64)> {
+    fn possible_rotations(&self, session: SessionId) -> impl Iterator<Item = (&TrackedRequest, u64)> {
         self.possible_writes(session).filter_map(|request| Some((request, rotation_grace_us(request)?)))
     }
 
     /// Returns whether `id` may be unknown to a replica that has all writes in `required`. The replica may
     /// lack the rotation that created the ID, or may have forgotten the ID after many later rotations.
-    pub(super) fn may_not_know_id(
+    pub(super) fn may_id_be_unknown(
         &self,
         session: SessionId,
         id: IdVersion,
@@ -36,31 +36,31 @@ impl Oracle {
     ) -> bool {
         let IdVersion::FromRotation(operation) = id else { return false };
         let has_rotation = [false, true].iter().any(|is_retry| required.contains(&(operation, *is_retry)));
-        !has_rotation || self.rotations(session).count() >= REPLACED_IDS_MAX
+        !has_rotation || self.possible_rotations(session).count() >= REMEMBERED_OLD_IDS_MAX
     }
 
     /// Checks that a replica that has all writes in `required` is allowed to accept the observed session ID.
     ///
     /// # Errors
     /// Returns an error that names the rotation that replaced the ID.
-    pub(crate) fn check_id_accepted(
+    pub(crate) fn check_id_may_be_accepted(
         &self,
-        observation: IdObservation,
+        observation: SessionIdObservation,
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
-        let IdObservation { session, id, .. } = observation;
+        let SessionIdObservation { session, presented_id, .. } = observation;
         let required_rotations =
-            self.rotations(session).filter(|(request, _)| required.contains(&request.id));
+            self.possible_rotations(session).filter(|(request, _)| required.contains(&request.id));
         for (rotation, grace_us) in required_rotations {
             let is_invalid = if grace_us == 0 {
-                self.is_invalidated_by(id, rotation)
+                self.is_id_invalidated_by_rotation(presented_id, rotation)
             } else {
-                self.id_precedes(id, rotation) && self.has_grace_period_ended(observation)
+                self.id_precedes_rotation(presented_id, rotation) && self.has_grace_period_ended(observation)
             };
             if is_invalid {
                 let operation = rotation.id.0;
                 return Err(format!(
-                    "{session} was accepted with {id}, but request {operation} replaced that ID"
+                    "{session} was accepted with {presented_id}, but request {operation} replaced that ID"
                 ));
             }
         }
@@ -78,14 +78,15 @@ impl Oracle {
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
         if let IdVersion::FromRotation(operation) = id
-            && self.rotations(session).all(|(request, _)| request.id.0 != operation)
+            && self.possible_rotations(session).all(|(request, _)| request.id.0 != operation)
         {
             return Err(format!("{session} has an ID that no request generated"));
         }
         let mut required_rotations =
-            self.rotations(session).filter(|(request, _)| required.contains(&request.id));
+            self.possible_rotations(session).filter(|(request, _)| required.contains(&request.id));
         let has_replaced = |(rotation, grace_us): &(&TrackedRequest, u64)| {
-            self.id_precedes(id, rotation) || *grace_us == 0 && self.is_invalidated_by(id, rotation)
+            self.id_precedes_rotation(id, rotation)
+                || *grace_us == 0 && self.is_id_invalidated_by_rotation(id, rotation)
         };
         match required_rotations.find(has_replaced) {
             Some((rotation, _)) => {
@@ -100,28 +101,28 @@ impl Oracle {
     /// # Errors
     /// Returns an error if no rotation can have replaced the ID, or if the ID must still be in its grace
     /// period.
-    pub(crate) fn check_id_rejected(&self, observation: IdObservation) -> Result<(), String> {
-        let IdObservation { session, id, span_us: (_, until_us) } = observation;
-        self.check_id_replaced(session, id)?;
+    pub(crate) fn check_id_may_be_rejected(&self, observation: SessionIdObservation) -> Result<(), String> {
+        let SessionIdObservation { session, presented_id, check_time_span_us: (_, until_us) } = observation;
+        self.check_id_may_be_replaced(session, presented_id)?;
         let may_have_ended = |(request, grace_us): (&TrackedRequest, u64)| {
-            grace_us == 0 || until_us + self.clock_tolerance_us() >= request.sent_us + grace_us
+            grace_us == 0 || until_us + self.clock_tolerance_us() >= request.sent_at_us + grace_us
         };
-        let generated_id = |request: &TrackedRequest| IdVersion::FromRotation(request.id.0) == id;
-        let mut rivals = self
-            .rotations(session)
-            .filter(|(request, _)| generated_id(request) || self.may_replace(request, id));
-        if rivals.any(may_have_ended) || self.nodes().had_any_clock_fault(until_us) {
+        let generated_id = |request: &TrackedRequest| IdVersion::FromRotation(request.id.0) == presented_id;
+        let mut rivals = self.possible_rotations(session).filter(|(request, _)| {
+            generated_id(request) || self.may_rotation_replace_id(request, presented_id)
+        });
+        if rivals.any(may_have_ended) || self.cluster_history().had_any_clock_fault(until_us) {
             return Ok(());
         }
-        Err(format!("{session} was rejected with {id} before that ID's grace period ended"))
+        Err(format!("{session} was rejected with {presented_id} before that ID's grace period ended"))
     }
 
     /// Checks that some rotation may have replaced `id`.
     ///
     /// # Errors
     /// Returns an error if no rotation can have replaced the ID.
-    pub(crate) fn check_id_replaced(&self, session: SessionId, id: IdVersion) -> Result<(), String> {
-        if self.rotations(session).any(|(request, _)| self.may_replace(request, id)) {
+    pub(crate) fn check_id_may_be_replaced(&self, session: SessionId, id: IdVersion) -> Result<(), String> {
+        if self.possible_rotations(session).any(|(request, _)| self.may_rotation_replace_id(request, id)) {
             return Ok(());
         }
         Err(format!("{session} was reported as rotated, but no rotation replaced {id}"))
@@ -133,7 +134,7 @@ impl Oracle {
     /// An ID that results from the rotation, directly or through later rotations, stays valid. Any other ID
     /// becomes invalid, unless it results from a concurrent rotation that also has no grace period and so may
     /// win the conflict.
-    fn is_invalidated_by(&self, id: IdVersion, rotation: &TrackedRequest) -> bool {
+    fn is_id_invalidated_by_rotation(&self, id: IdVersion, rotation: &TrackedRequest) -> bool {
         let lineage = self.rotation_lineage(id);
         if lineage.contains(&rotation.id.0) {
             return false;
@@ -143,45 +144,50 @@ impl Oracle {
             None => true,
             Some(ancestor) => {
                 self.rotation_lineage(rotation.presented_id).contains(ancestor)
-                    && self.is_applied_at_most_once(*ancestor)
+                    && self.is_rotation_applied_at_most_once(*ancestor)
             }
         }
     }
 
     /// Returns whether `id` was certainly generated before `rotation`. If so, `id` is not the current ID on
     /// any replica that has applied the rotation.
-    fn id_precedes(&self, id: IdVersion, rotation: &TrackedRequest) -> bool {
+    fn id_precedes_rotation(&self, id: IdVersion, rotation: &TrackedRequest) -> bool {
         match id {
             IdVersion::Original => true,
             IdVersion::FromRotation(operation) => {
                 self.rotation_lineage(rotation.presented_id).contains(&operation)
-                    && self.is_applied_at_most_once(operation)
+                    && self.is_rotation_applied_at_most_once(operation)
             }
         }
     }
 
     /// Returns whether `rotation` may have replaced `id`. Returns `false` if the rotation generated `id`, or
     /// is known to have happened before `id` was generated.
-    fn may_replace(&self, rotation: &TrackedRequest, id: IdVersion) -> bool {
+    fn may_rotation_replace_id(&self, rotation: &TrackedRequest, id: IdVersion) -> bool {
         let operation = rotation.id.0;
         IdVersion::FromRotation(operation) != id
-            && !(self.rotation_lineage(id).contains(&operation) && self.is_applied_at_most_once(operation))
+            && !(self.rotation_lineage(id).contains(&operation)
+                && self.is_rotation_applied_at_most_once(operation))
     }
 
     /// Returns whether the observed session ID was certainly past its grace period, in which a replaced ID is
     /// still accepted.
-    fn has_grace_period_ended(&self, observation: IdObservation) -> bool {
-        let IdObservation { session, id, span_us: (from_us, until_us) } = observation;
+    fn has_grace_period_ended(&self, observation: SessionIdObservation) -> bool {
+        let SessionIdObservation { session, presented_id, check_time_span_us: (from_us, until_us) } =
+            observation;
         let may_grant_grace = |request: &TrackedRequest| {
-            request.presented_id == id || IdVersion::FromRotation(request.id.0) == id
+            request.presented_id == presented_id || IdVersion::FromRotation(request.id.0) == presented_id
         };
-        let mut granting_rotations = self.rotations(session).filter(|(request, _)| may_grant_grace(request));
+        let mut granting_rotations =
+            self.possible_rotations(session).filter(|(request, _)| may_grant_grace(request));
         let has_ended = |(request, grace_us): (&TrackedRequest, u64)| {
-            let end_us =
-                request.applied_at().map(|(_, applied_us)| applied_us + grace_us + self.clock_tolerance_us());
-            end_us.is_some_and(|end_us| end_us < from_us) && self.is_applied_at_most_once(request.id.0)
+            let end_us = request
+                .applying_node_and_time()
+                .map(|(_, applied_us)| applied_us + grace_us + self.clock_tolerance_us());
+            end_us.is_some_and(|end_us| end_us < from_us)
+                && self.is_rotation_applied_at_most_once(request.id.0)
         };
-        !self.nodes().had_any_clock_fault(until_us) && granting_rotations.all(has_ended)
+        !self.cluster_history().had_any_clock_fault(until_us) && granting_rotations.all(has_ended)
     }
 
     /// Returns the chain of rotations that led from the session's original ID to `id`, newest first. Each
@@ -206,7 +212,7 @@ impl Oracle {
 
     /// Returns whether the rotation with the index `operation` is certain not to have been applied twice.
     /// That could happen if it was retried on a replica that had not seen the first attempt.
-    fn is_applied_at_most_once(&self, operation: usize) -> bool {
+    fn is_rotation_applied_at_most_once(&self, operation: usize) -> bool {
         let client = self.plan().operations.get(operation).map(|planned| planned.client);
         let may_fail_over = self.plan().level == Level::Full && client.is_some_and(may_retry_on_other_node);
         !may_fail_over && self.times_applied_max(operation) == 1
@@ -215,7 +221,7 @@ impl Oracle {
 
 /// Returns a rotation's grace period in microseconds, or `None` if the request is not a rotation.
 fn rotation_grace_us(request: &TrackedRequest) -> Option<u64> {
-    match request.planned.action {
+    match request.planned_operation.action {
         Action::Rotate { grace_ms } => Some(1_000 * u64::from(grace_ms)),
         _ => None,
     }

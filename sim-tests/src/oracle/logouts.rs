@@ -10,7 +10,7 @@ impl Oracle {
     /// Returns the requests that may have logged a principal out of all sessions, each with that principal's
     /// number.
     pub(crate) fn global_logouts(&self) -> impl Iterator<Item = (&TrackedRequest, u8)> {
-        self.requests.values().filter_map(|request| match request.planned.action {
+        self.requests.values().filter_map(|request| match request.planned_operation.action {
             Action::LogOutEverywhere { principal } if request.may_have_effect() => Some((request, principal)),
             _ => None,
         })
@@ -18,14 +18,15 @@ impl Oracle {
 
     /// Returns the requests that may have ended all sessions of the namespace.
     pub(crate) fn namespace_logouts(&self) -> impl Iterator<Item = &TrackedRequest> {
-        let logouts = self.requests.values().filter(|request| request.planned.action == Action::EndNamespace);
+        let logouts =
+            self.requests.values().filter(|request| request.planned_operation.action == Action::EndNamespace);
         logouts.filter(|request| request.may_have_effect())
     }
 
     /// Returns whether a session may have ended without being revoked directly: by a global logout, a
     /// namespace logout or its principal's session limit.
-    pub(crate) fn may_be_logged_out(&self, session: SessionId) -> bool {
-        self.global_logouts().any(|(_, principal)| self.logins(session, principal).next().is_some())
+    pub(crate) fn may_be_ended_indirectly(&self, session: SessionId) -> bool {
+        self.global_logouts().any(|(_, principal)| self.possible_logins(session, principal).next().is_some())
             || self.may_exceed_session_limit(session)
             || self.may_be_ended_by_namespace_logout(session)
     }
@@ -34,21 +35,22 @@ impl Oracle {
     /// logout's response is not affected.
     fn may_be_ended_by_namespace_logout(&self, session: SessionId) -> bool {
         self.namespace_logouts().any(|logout| {
-            let completed_us = logout.applied_at().map_or(u64::MAX, |(_, completed_us)| completed_us);
-            self.iter_create_requests(session).any(|creation| creation.sent_us <= completed_us)
+            let completed_us =
+                logout.applying_node_and_time().map_or(u64::MAX, |(_, completed_us)| completed_us);
+            self.iter_create_requests(session).any(|creation| creation.sent_at_us <= completed_us)
         })
     }
 
     fn iter_create_requests(&self, session: SessionId) -> impl Iterator<Item = &TrackedRequest> + Clone {
-        self.possible_writes(session).filter(|request| request.planned.action == Action::Create)
+        self.possible_writes(session).filter(|request| request.planned_operation.action == Action::Create)
     }
 
     /// Returns whether the session was certainly created before the first attempt of `logout` was sent.
-    pub(crate) fn was_created_before(&self, session: SessionId, logout: &TrackedRequest) -> bool {
+    pub(crate) fn was_session_created_before(&self, session: SessionId, logout: &TrackedRequest) -> bool {
         let first = self.request((logout.id.0, false)).unwrap_or(logout);
         let creations = self.iter_create_requests(session);
         creations.clone().next().is_some() && { creations }
-            .all(|creation| creation.was_applied_before(first.sent_us))
+            .all(|creation| creation.was_applied_before(first.sent_at_us))
     }
 
     /// Returns whether a principal of this session may have logged in to more sessions than the policy
@@ -57,8 +59,8 @@ impl Oracle {
         let Some(allowed) = self.plan().shape.sessions_max else { return false };
         let mut sessions: BTreeMap<u8, BTreeSet<SessionId>> = BTreeMap::new();
         for request in self.requests.values().filter(|request| request.may_have_effect()) {
-            if let Action::Login { principal } = request.planned.action {
-                sessions.entry(principal).or_default().insert(request.planned.session);
+            if let Action::Login { principal } = request.planned_operation.action {
+                sessions.entry(principal).or_default().insert(request.planned_operation.session);
             }
         }
         sessions.values().any(|principal_sessions| {
@@ -67,9 +69,13 @@ impl Oracle {
     }
 
     /// Returns the requests that may have logged `principal` in to `session`.
-    pub(crate) fn logins(&self, session: SessionId, principal: u8) -> impl Iterator<Item = &TrackedRequest> {
+    pub(crate) fn possible_logins(
+        &self,
+        session: SessionId,
+        principal: u8,
+    ) -> impl Iterator<Item = &TrackedRequest> {
         let login = Action::Login { principal };
-        self.possible_writes(session).filter(move |request| request.planned.action == login)
+        self.possible_writes(session).filter(move |request| request.planned_operation.action == login)
     }
 
     /// Returns whether all of the principal's logins to the session were applied before the first attempt of
@@ -77,14 +83,14 @@ impl Oracle {
     ///
     /// The first attempt counts even if `logout` is a retry, because a node that remembers the first attempt
     /// does not apply the retry.
-    pub(crate) fn all_logins_precede(
+    pub(crate) fn all_logins_precede_logout(
         &self,
         session: SessionId,
         principal: u8,
         logout: &TrackedRequest,
     ) -> bool {
         let first = self.request((logout.id.0, false)).unwrap_or(logout);
-        let mut logins = self.logins(session, principal);
-        logins.all(|login| login.was_applied_before(first.sent_us))
+        let mut logins = self.possible_logins(session, principal);
+        logins.all(|login| login.was_applied_before(first.sent_at_us))
     }
 }

@@ -18,19 +18,21 @@ mod retries;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) use cluster_history::{ClusterHistory, Persistence};
+pub(crate) use cluster_history::{ClusterHistory, WritePersistence};
 pub(crate) use content::SessionObservation;
-pub(crate) use ids::IdObservation;
+pub(crate) use ids::SessionIdObservation;
 pub(crate) use request::{RequestId, RequestStatus, TrackedRequest};
 
-use crate::plan::{Action, FaultClass, Level, NodeId, Plan, SessionId, TokenChoice, operation_that_wrote};
+use crate::plan::{
+    Action, FaultClass, Level, NodeId, Plan, SessionId, TokenChoice, operation_index_from_value,
+};
 use crate::record::{
     IdVersion, NodeState, ObservedState, Phase, Rejection, RequestCounts, RequestResult, RunEvent,
 };
 
 /// The maximum time that the simulator takes to read a session's state from a node over gRPC, in
 /// microseconds.
-const PROBE_US_MAX: u64 = 3_000_000;
+const PROBE_DURATION_US_MAX: u64 = 3_000_000;
 
 /// The test oracle. It stores the requests, responses and faults of a run, and derives from them which
 /// session states a node may report.
@@ -38,17 +40,17 @@ pub(crate) struct Oracle {
     plan: Plan,
     now_us: u64,
     phase: Phase,
-    counts: RequestCounts,
+    request_counts: RequestCounts,
     /// The fault classes that were injected, and whether each has had an effect.
-    faults: BTreeMap<FaultClass, bool>,
-    nodes: ClusterHistory,
-    redis: redis::RedisHistory,
+    fault_coverage: BTreeMap<FaultClass, bool>,
+    cluster_history: ClusterHistory,
+    redis_history: redis::RedisHistory,
     requests: BTreeMap<RequestId, TrackedRequest>,
     requests_by_session: BTreeMap<SessionId, BTreeSet<RequestId>>,
     /// The writes that each client's causal token is known to cover, by session and client.
-    client_tokens: BTreeMap<(SessionId, u16), BTreeSet<RequestId>>,
+    writes_covered_by_client_token: BTreeMap<(SessionId, u16), BTreeSet<RequestId>>,
     /// The writes that the newest causal token of each session is known to cover.
-    newest_tokens: BTreeMap<SessionId, BTreeSet<RequestId>>,
+    writes_covered_by_newest_token: BTreeMap<SessionId, BTreeSet<RequestId>>,
     /// The state of each session on each node, as last read during the final comparison of replicas. The
     /// value is the time in microseconds, the state and its hash.
     final_probes: BTreeMap<(SessionId, NodeId), (u64, ObservedState, u128)>,
@@ -60,22 +62,22 @@ impl Oracle {
             plan: plan.clone(),
             now_us: 0,
             phase: Phase::Chaos,
-            counts: RequestCounts::default(),
-            faults: BTreeMap::new(),
-            nodes: ClusterHistory::new(plan),
-            redis: redis::RedisHistory::default(),
+            request_counts: RequestCounts::default(),
+            fault_coverage: BTreeMap::new(),
+            cluster_history: ClusterHistory::new(plan),
+            redis_history: redis::RedisHistory::default(),
             requests: BTreeMap::new(),
             requests_by_session: BTreeMap::new(),
-            client_tokens: BTreeMap::new(),
-            newest_tokens: BTreeMap::new(),
+            writes_covered_by_client_token: BTreeMap::new(),
+            writes_covered_by_newest_token: BTreeMap::new(),
             final_probes: BTreeMap::new(),
         }
     }
 
     pub(crate) fn record_event(&mut self, at_us: u64, event: &RunEvent) {
         self.now_us = at_us;
-        self.nodes.record_event(at_us, event);
-        self.redis.record_event(at_us, event);
+        self.cluster_history.record_event(at_us, event);
+        self.redis_history.record_event(at_us, event);
         match event {
             RunEvent::PhaseStarted(phase) => self.phase = *phase,
             RunEvent::RequestSent { operation, is_retry, presented_id } => {
@@ -85,10 +87,10 @@ impl Oracle {
                 self.on_request_completed((*operation, *is_retry), result)
             }
             RunEvent::FaultStarted { class, .. } => {
-                self.faults.entry(*class).or_default();
+                self.fault_coverage.entry(*class).or_default();
             }
-            RunEvent::FaultObserved { class, .. } => {
-                self.faults.insert(*class, true);
+            RunEvent::FaultTookEffect { class, .. } => {
+                self.fault_coverage.insert(*class, true);
             }
             RunEvent::SessionProbed { node, session, observed, state_hash }
                 if self.phase == Phase::Comparison =>
@@ -106,49 +108,61 @@ impl Oracle {
 
     fn on_request_sent(&mut self, id: RequestId, presented_id: IdVersion) {
         // Requests of the liveness phase are not in the plan, and are not tracked.
-        let Some(mut planned) = self.plan.operations.get(id.0).copied() else { return };
-        let targets_session = planned.action.targets_session();
+        let Some(mut planned_operation) = self.plan.operations.get(id.0).copied() else { return };
+        let targets_session = planned_operation.action.targets_session();
         if !targets_session {
-            planned.token = TokenChoice::None;
+            planned_operation.token = TokenChoice::None;
         }
-        let token_writes = match planned.token {
-            TokenChoice::Own => self.client_tokens.get(&(planned.session, planned.client)),
-            TokenChoice::Newest => self.newest_tokens.get(&planned.session),
+        let writes_covered_by_token = match planned_operation.token {
+            TokenChoice::Own => self
+                .writes_covered_by_client_token
+                .get(&(planned_operation.session, planned_operation.client)),
+            TokenChoice::Newest => self.writes_covered_by_newest_token.get(&planned_operation.session),
             TokenChoice::None | TokenChoice::Forged => None,
         };
-        let token_writes = token_writes.cloned().unwrap_or_default();
-        let sent_us = self.now_us;
+        let writes_covered_by_token = writes_covered_by_token.cloned().unwrap_or_default();
+        let sent_at_us = self.now_us;
         let status = RequestStatus::Pending;
         self.requests.insert(
             id,
-            TrackedRequest { id, planned, presented_id, sent_us, completed_us: None, status, token_writes },
+            TrackedRequest {
+                id,
+                planned_operation,
+                presented_id,
+                sent_at_us,
+                completed_at_us: None,
+                status,
+                writes_covered_by_token,
+            },
         );
         if targets_session {
-            self.requests_by_session.entry(planned.session).or_default().insert(id);
+            self.requests_by_session.entry(planned_operation.session).or_default().insert(id);
         }
     }
 
     fn on_request_completed(&mut self, id: RequestId, result: &RequestResult) {
         let (count, status) = match result {
             RequestResult::Acknowledged { node } => {
-                (&mut self.counts.succeeded, RequestStatus::Acknowledged(*node))
+                (&mut self.request_counts.succeeded_count, RequestStatus::Acknowledged(*node))
             }
             RequestResult::PartialSuccess { node } => {
-                (&mut self.counts.unknown, RequestStatus::PartialSuccess(*node))
+                (&mut self.request_counts.unknown_outcome_count, RequestStatus::PartialSuccess(*node))
             }
             RequestResult::Read { node, observed } => {
-                (&mut self.counts.succeeded, RequestStatus::Read(*node, observed.clone()))
+                (&mut self.request_counts.succeeded_count, RequestStatus::Read(*node, observed.clone()))
             }
             RequestResult::Rejected(rejection) => {
-                (&mut self.counts.rejected, RequestStatus::Rejected(*rejection))
+                (&mut self.request_counts.rejected_count, RequestStatus::Rejected(*rejection))
             }
-            RequestResult::Unknown => (&mut self.counts.unknown, RequestStatus::Unknown),
+            RequestResult::OutcomeUnknown => {
+                (&mut self.request_counts.unknown_outcome_count, RequestStatus::OutcomeUnknown)
+            }
         };
         *count += 1;
         if let Some(request) = self.requests.get_mut(&id) {
-            request.completed_us = Some(self.now_us);
+            request.completed_at_us = Some(self.now_us);
             request.status = status;
-            self.update_tokens(id);
+            self.update_causal_token_coverage(id);
         }
     }
 
@@ -158,42 +172,44 @@ impl Oracle {
     /// The response's token covers everything that the request's token covered, the request's own write and
     /// the values that the request read. It also covers all earlier writes that the node accepted and has not
     /// lost.
-    fn update_tokens(&mut self, id: RequestId) {
+    fn update_causal_token_coverage(&mut self, id: RequestId) {
         let Some(request) = self.requests.get(&id) else { return };
-        if !request.planned.action.targets_session() {
+        if !request.planned_operation.action.targets_session() {
             return;
         }
         let node = match &request.status {
             RequestStatus::Acknowledged(node) | RequestStatus::Read(node, ObservedState::Live(_)) => *node,
-            RequestStatus::Unknown if self.plan.level == Level::Full => {
+            RequestStatus::OutcomeUnknown if self.plan.level == Level::Full => {
                 // The client may now have a token from an unknown node, so assume nothing about what it
                 // covers.
-                let session = request.planned.session;
-                let client = request.planned.client;
-                self.client_tokens.remove(&(session, client));
-                self.newest_tokens.remove(&session);
+                let session = request.planned_operation.session;
+                let client = request.planned_operation.client;
+                self.writes_covered_by_client_token.remove(&(session, client));
+                self.writes_covered_by_newest_token.remove(&session);
                 return;
             }
             _ => return,
         };
-        let mut covered = request.token_writes.clone();
+        let mut covered = request.writes_covered_by_token.clone();
         covered.extend(self.retained_local_writes(
-            request.planned.session,
+            request.planned_operation.session,
             node,
-            request.sent_us,
+            request.sent_at_us,
             self.now_us,
         ));
-        if request.planned.action.is_write() {
+        if request.planned_operation.action.is_write() {
             covered.insert(id);
         }
         if let RequestStatus::Read(_, ObservedState::Live(content)) = &request.status {
-            covered.extend(content.attributes.values().filter_map(|value| self.unique_writer(value)));
+            covered.extend(
+                content.attributes.values().filter_map(|value| self.unambiguous_writer_of_value(value)),
+            );
         }
-        let session = request.planned.session;
-        let client = request.planned.client;
+        let session = request.planned_operation.session;
+        let client = request.planned_operation.client;
         let tokens = [
-            self.client_tokens.entry((session, client)).or_default(),
-            self.newest_tokens.entry(session).or_default(),
+            self.writes_covered_by_client_token.entry((session, client)).or_default(),
+            self.writes_covered_by_newest_token.entry(session).or_default(),
         ];
         for token in tokens {
             // Core-level clients merge their tokens, but the client library keeps only the latest one.
@@ -206,27 +222,27 @@ impl Oracle {
 
     /// Returns the request that wrote `value`. Returns `None` if the operation was also retried, because
     /// either request may then have written the value.
-    fn unique_writer(&self, value: &str) -> Option<RequestId> {
-        let operation = operation_that_wrote(value.as_bytes())?;
+    fn unambiguous_writer_of_value(&self, value: &str) -> Option<RequestId> {
+        let operation = operation_index_from_value(value.as_bytes())?;
         let is_sent = |is_retry| self.requests.contains_key(&(operation, is_retry));
         (is_sent(false) && !is_sent(true)).then_some((operation, false))
     }
 
     pub(crate) fn request_counts(&self) -> RequestCounts {
-        self.counts
+        self.request_counts
     }
 
     /// Returns the fault classes that were injected, and whether each has had an effect.
     pub(crate) fn fault_coverage(&self) -> BTreeMap<FaultClass, bool> {
-        self.faults.clone()
+        self.fault_coverage.clone()
     }
 
     pub(crate) fn plan(&self) -> &Plan {
         &self.plan
     }
 
-    pub(crate) fn nodes(&self) -> &ClusterHistory {
-        &self.nodes
+    pub(crate) fn cluster_history(&self) -> &ClusterHistory {
+        &self.cluster_history
     }
 
     pub(crate) fn phase(&self) -> Phase {
@@ -241,7 +257,7 @@ impl Oracle {
     pub(crate) fn probe_start_us_min(&self, at_us: u64) -> u64 {
         match self.plan.level {
             Level::Core => at_us,
-            Level::Full => at_us.saturating_sub(PROBE_US_MAX),
+            Level::Full => at_us.saturating_sub(PROBE_DURATION_US_MAX),
         }
     }
 
@@ -270,12 +286,12 @@ impl Oracle {
 
     /// Returns whether the plan lists `session`. Other sessions are created only to check recovery after the
     /// faults, and their writes are not tracked.
-    pub(crate) fn is_planned(&self, session: SessionId) -> bool {
+    pub(crate) fn is_planned_session(&self, session: SessionId) -> bool {
         session.0 < self.plan.shape.sessions
     }
 
     /// Returns every session for which a client has sent a planned request.
-    pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
+    pub(crate) fn requested_sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
         self.requests_by_session.keys().copied()
     }
 
@@ -295,16 +311,20 @@ impl Oracle {
     ) -> Option<(Option<NodeId>, &'a ObservedState)> {
         const ABSENT: &ObservedState = &ObservedState::Absent;
         const REVOKED: &ObservedState = &ObservedState::Revoked;
-        const ROTATED: &ObservedState = &ObservedState::Rotated;
+        const ROTATED: &ObservedState = &ObservedState::IdRotated;
         match &request.status {
             RequestStatus::Read(node, observed) => Some((Some(*node), observed)),
-            RequestStatus::Rejected(Rejection::NotFound) if request.planned.action != Action::Create => {
+            RequestStatus::Rejected(Rejection::NotFound)
+                if request.planned_operation.action != Action::Create =>
+            {
                 Some((None, ABSENT))
             }
-            RequestStatus::Rejected(Rejection::Revoked) if request.planned.action != Action::Create => {
+            RequestStatus::Rejected(Rejection::Revoked)
+                if request.planned_operation.action != Action::Create =>
+            {
                 Some((None, REVOKED))
             }
-            RequestStatus::Rejected(Rejection::Rotated) => Some((None, ROTATED)),
+            RequestStatus::Rejected(Rejection::IdRotated) => Some((None, ROTATED)),
             _ => None,
         }
     }

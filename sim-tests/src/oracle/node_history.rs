@@ -9,13 +9,13 @@ use crate::record::NodeState;
 pub(super) enum DataLoss {
     /// The node may have lost the writes that it had not synced to disk, because it stopped or its disk
     /// failed.
-    Unsynced,
+    UnsyncedWrites,
     /// The node may have lost any write, because a record was corrupted, the disk was lost, or the disk will
     /// never be read again.
     AnyWrite,
     /// The node was restored from a backup, and lost the writes that the backup lacks. The value is the time
     /// of the backup, in microseconds.
-    SinceBackup(u64),
+    WritesSinceBackup(u64),
 }
 
 /// An interval of simulated time. `until_us` is `None` while the interval is still ongoing.
@@ -26,7 +26,7 @@ pub(super) struct TimeSpan {
 }
 
 impl TimeSpan {
-    pub(super) fn overlap_us(self, from_us: u64, until_us: u64) -> u64 {
+    pub(super) fn overlap_duration_us(self, from_us: u64, until_us: u64) -> u64 {
         self.until_us.unwrap_or(u64::MAX).min(until_us).saturating_sub(self.from_us.max(from_us))
     }
 
@@ -39,7 +39,7 @@ impl TimeSpan {
 /// The state changes and faults of one node. All times are in microseconds since the start of the run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeHistory {
-    pub(super) region: Option<usize>,
+    pub(super) region_index: Option<usize>,
     pub(super) state: Option<NodeState>,
     pub(super) up_since_us: u64,
     pub(super) start_times_us: Vec<u64>,
@@ -50,11 +50,11 @@ pub(super) struct NodeHistory {
     /// The periods in which the disk rejected writes. Each lasts until the node restarts.
     pub(super) failed_disk_periods: Vec<TimeSpan>,
     /// The period of each clock fault, by the fault's index in the plan.
-    pub(super) clock_faults: BTreeMap<usize, TimeSpan>,
-    pub(super) removed_us: Option<u64>,
+    pub(super) clock_fault_spans: BTreeMap<usize, TimeSpan>,
+    pub(super) removed_at_us: Option<u64>,
     /// The times at which the node finished a drain, by reporting that the other replicas have all of its
     /// data.
-    pub(super) handover_times_us: Vec<u64>,
+    pub(super) handover_completion_times_us: Vec<u64>,
 }
 
 impl NodeHistory {
@@ -73,17 +73,17 @@ impl NodeHistory {
                     open_failures.for_each(|span| span.until_us = Some(at_us));
                 }
             }
-            NodeState::Down | NodeState::Exited => self.data_losses.push((at_us, DataLoss::Unsynced)),
+            NodeState::Down | NodeState::Exited => self.data_losses.push((at_us, DataLoss::UnsyncedWrites)),
             NodeState::Paused => self.pauses.push(TimeSpan { from_us: at_us, until_us: None }),
             NodeState::Removed => {
-                self.removed_us.get_or_insert(at_us);
+                self.removed_at_us.get_or_insert(at_us);
                 self.data_losses.push((at_us, DataLoss::AnyWrite));
             }
         }
         if state == NodeState::Up {
             // A removed node that is up again has rejoined as a new member. I15 checks that it was allowed
             // to.
-            self.removed_us = None;
+            self.removed_at_us = None;
         }
         self.state = Some(state);
     }
@@ -92,11 +92,12 @@ impl NodeHistory {
     ///
     /// A healthy node syncs within `window_us`. Pauses and a slow disk extend that window, and a failed disk
     /// never syncs.
-    pub(super) fn is_synced(&self, applied_us: u64, at_us: u64, window_us: u64) -> bool {
+    pub(super) fn must_write_be_synced(&self, applied_us: u64, at_us: u64, window_us: u64) -> bool {
         if self.failed_disk_periods.iter().any(|span| span.overlaps(applied_us, applied_us, 0)) {
             return false;
         }
-        let paused_us: u64 = self.pauses.iter().map(|pause| pause.overlap_us(applied_us, at_us)).sum();
+        let paused_us: u64 =
+            self.pauses.iter().map(|pause| pause.overlap_duration_us(applied_us, at_us)).sum();
         let slow = self.slow_disk_periods.iter().filter(|(span, _)| span.overlaps(applied_us, at_us, 0));
         let slow_us: u64 = slow.map(|(_, added_us)| 8 * added_us).sum();
         at_us.saturating_sub(applied_us) >= window_us + paused_us + slow_us

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::cluster_history::Persistence;
+use super::cluster_history::WritePersistence;
 use crate::plan::{Durability, NodeId, PlannedOperation};
 use crate::record::{IdVersion, ObservedState, Rejection};
 
@@ -23,56 +23,56 @@ pub(crate) enum RequestStatus {
     /// The request was rejected and had no effect.
     Rejected(Rejection),
     /// The client does not know the outcome, for example after a timeout. The request may still take effect.
-    Unknown,
+    OutcomeUnknown,
 }
 
 /// A request that a client has sent, with its timing and status.
 #[derive(Clone, Debug)]
 pub(crate) struct TrackedRequest {
     pub(crate) id: RequestId,
-    pub(crate) planned: PlannedOperation,
+    pub(crate) planned_operation: PlannedOperation,
     /// The session ID that the client sent with the request.
     pub(crate) presented_id: IdVersion,
-    pub(crate) sent_us: u64,
-    pub(crate) completed_us: Option<u64>,
+    pub(crate) sent_at_us: u64,
+    pub(crate) completed_at_us: Option<u64>,
     pub(crate) status: RequestStatus,
     /// The writes that the request's causal token is known to cover.
-    pub(crate) token_writes: BTreeSet<RequestId>,
+    pub(crate) writes_covered_by_token: BTreeSet<RequestId>,
 }
 
 impl TrackedRequest {
     /// Returns whether the request may have changed anything, which is true of every write that was not
     /// rejected.
     pub(crate) fn may_have_effect(&self) -> bool {
-        self.planned.action.is_write() && !matches!(self.status, RequestStatus::Rejected(_))
+        self.planned_operation.action.is_write() && !matches!(self.status, RequestStatus::Rejected(_))
     }
 
     /// Returns the node that applied the write and the time of the response, if the write is known to have
     /// been applied.
-    pub(crate) fn applied_at(&self) -> Option<(NodeId, u64)> {
+    pub(crate) fn applying_node_and_time(&self) -> Option<(NodeId, u64)> {
         match self.status {
             RequestStatus::Acknowledged(node) | RequestStatus::PartialSuccess(node) => {
-                Some((node, self.completed_us?))
+                Some((node, self.completed_at_us?))
             }
             _ => None,
         }
     }
 
     /// Returns the acknowledging node and the time of the response, if the write was acknowledged.
-    pub(crate) fn acknowledged_at(&self) -> Option<(NodeId, u64)> {
-        self.applied_at().filter(|_| matches!(self.status, RequestStatus::Acknowledged(_)))
+    pub(crate) fn acknowledging_node_and_time(&self) -> Option<(NodeId, u64)> {
+        self.applying_node_and_time().filter(|_| matches!(self.status, RequestStatus::Acknowledged(_)))
     }
 
     /// Returns how durably the responding node is known to have stored the write.
-    pub(crate) fn persistence(&self) -> Persistence {
-        match (self.planned.durability, &self.status) {
-            (Durability::Synced, RequestStatus::Acknowledged(_)) => Persistence::Synced,
-            _ => Persistence::Logged,
+    pub(crate) fn persistence(&self) -> WritePersistence {
+        match (self.planned_operation.durability, &self.status) {
+            (Durability::Synced, RequestStatus::Acknowledged(_)) => WritePersistence::Synced,
+            _ => WritePersistence::AwaitingLogSync,
         }
     }
 
     /// Returns whether the write is known to have been applied before `at_us`.
     pub(crate) fn was_applied_before(&self, at_us: u64) -> bool {
-        self.applied_at().is_some_and(|(_, completed_us)| completed_us < at_us)
+        self.applying_node_and_time().is_some_and(|(_, completed_us)| completed_us < at_us)
     }
 }

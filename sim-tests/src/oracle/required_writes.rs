@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Oracle, Persistence, RequestId, TrackedRequest};
+use super::{Oracle, RequestId, TrackedRequest, WritePersistence};
 use crate::plan::{Consistency, NodeId, SessionId};
 
 impl Oracle {
@@ -16,13 +16,13 @@ impl Oracle {
         until_us: u64,
     ) -> BTreeSet<RequestId> {
         let is_retained = |request: &&TrackedRequest| {
-            request.applied_at().is_some_and(|(applying_node, applied_us)| {
+            request.applying_node_and_time().is_some_and(|(applying_node, applied_us)| {
                 applying_node == node
                     && applied_us < from_us
-                    && self.nodes().retains_write(
+                    && self.cluster_history().must_retain_write(
                         node,
                         request.persistence(),
-                        (request.sent_us, applied_us),
+                        (request.sent_at_us, applied_us),
                         until_us,
                     )
             })
@@ -33,7 +33,7 @@ impl Oracle {
     /// Returns the acknowledged writes to a session that every replica must have at the end of the run.
     pub(crate) fn durable_writes(&self, session: SessionId) -> BTreeSet<RequestId> {
         self.possible_writes(session)
-            .filter(|request| self.must_survive(request))
+            .filter(|request| self.must_write_survive(request))
             .map(|request| request.id)
             .collect()
     }
@@ -43,27 +43,27 @@ impl Oracle {
     /// A `Synced` write is on the accepting node's disk when it is acknowledged, and a `Buffered` write is
     /// there after the sync interval. A quorum write has also reached a quorum of replicas, although they may
     /// not have synced it yet.
-    pub(crate) fn must_survive(&self, request: &TrackedRequest) -> bool {
-        let Some((coordinator, _)) = request.acknowledged_at() else { return false };
-        if self.is_retained_by(request, coordinator, request.persistence())
-            || self.is_handed_over(request, coordinator)
+    pub(crate) fn must_write_survive(&self, request: &TrackedRequest) -> bool {
+        let Some((coordinator, _)) = request.acknowledging_node_and_time() else { return false };
+        if self.is_write_retained_by_node(request, coordinator, request.persistence())
+            || self.is_write_preserved_by_handover(request, coordinator)
         {
             return true;
         }
         let regions = 0..self.plan().shape.regions.len();
-        let mut regions = regions.filter(|region| match request.planned.consistency {
+        let mut regions = regions.filter(|region| match request.planned_operation.consistency {
             Consistency::LocalOne => false,
-            Consistency::LocalQuorum => self.nodes().region(coordinator) == Some(*region),
+            Consistency::LocalQuorum => self.cluster_history().region_of_node(coordinator) == Some(*region),
             Consistency::EachQuorum | Consistency::All => true,
         });
         // The oracle does not know which replicas confirmed the write. It must survive if fewer nodes may
         // have lost it than must have had it.
         regions.any(|region| {
-            let nodes_with_loss = self
-                .nodes()
-                .nodes_in_region(region)
-                .filter(|node| !self.is_retained_by(request, *node, Persistence::Transferred));
-            nodes_with_loss.count() < self.confirmations_min(region, request.planned.consistency)
+            let nodes_with_loss = self.cluster_history().nodes_possibly_in_region(region).filter(|node| {
+                !self.is_write_retained_by_node(request, *node, WritePersistence::AwaitingCheckpoint)
+            });
+            nodes_with_loss.count()
+                < self.required_confirmation_count(region, request.planned_operation.consistency)
         })
     }
 
@@ -72,43 +72,58 @@ impl Oracle {
     /// lost it since.
     ///
     /// A node reports a completed handover only once every replica in every region has all of its data.
-    fn is_handed_over(&self, request: &TrackedRequest, coordinator: NodeId) -> bool {
-        let Some(applied_us) = request.completed_us else { return false };
-        let nodes = self.nodes();
-        let mut handover_times_us = nodes.handover_times_us(coordinator).iter().copied();
+    fn is_write_preserved_by_handover(&self, request: &TrackedRequest, coordinator: NodeId) -> bool {
+        let Some(applied_us) = request.completed_at_us else { return false };
+        let nodes = self.cluster_history();
+        let mut handover_times_us = nodes.handover_completion_times_us(coordinator).iter().copied();
         handover_times_us.any(|at_us| {
             // The handover is itself recorded as a data loss at `at_us`, so check up to just before that
             // time.
             let had_write = applied_us < at_us
-                && nodes.retains_write(
+                && nodes.must_retain_write(
                     coordinator,
                     request.persistence(),
-                    (request.sent_us, applied_us),
+                    (request.sent_at_us, applied_us),
                     at_us - 1,
                 );
-            let retains =
-                |node| nodes.retains_write(node, Persistence::Transferred, (at_us, at_us), self.now_us);
+            let retains = |node| {
+                nodes.must_retain_write(
+                    node,
+                    WritePersistence::AwaitingCheckpoint,
+                    (at_us, at_us),
+                    self.now_us,
+                )
+            };
             let survives_in = |region: usize| {
-                let others = || nodes.nodes_in_region(region).filter(|node| *node != coordinator);
+                let others = || nodes.nodes_possibly_in_region(region).filter(|node| *node != coordinator);
                 let lost_count = others().filter(|node| !(retains(*node) && nodes.is_running(*node))).count();
-                lost_count < self.replica_count(region).min(others().count())
+                lost_count < self.replica_count_in_region(region).min(others().count())
             };
             had_write && (0..self.plan().shape.regions.len()).any(survives_in)
         })
     }
 
     /// Returns whether `node` is running, and cannot have lost the write if it ever had it.
-    fn is_retained_by(&self, request: &TrackedRequest, node: NodeId, persistence: Persistence) -> bool {
-        let Some(applied_us) = request.completed_us else { return false };
-        let is_retained =
-            self.nodes().retains_write(node, persistence, (request.sent_us, applied_us), self.now_us);
-        is_retained && self.nodes().is_running(node)
+    fn is_write_retained_by_node(
+        &self,
+        request: &TrackedRequest,
+        node: NodeId,
+        persistence: WritePersistence,
+    ) -> bool {
+        let Some(applied_us) = request.completed_at_us else { return false };
+        let is_retained = self.cluster_history().must_retain_write(
+            node,
+            persistence,
+            (request.sent_at_us, applied_us),
+            self.now_us,
+        );
+        is_retained && self.cluster_history().is_running(node)
     }
 
     /// Returns the minimum number of a region's replicas that have a write once it is acknowledged at
     /// `level`.
-    fn confirmations_min(&self, region: usize, level: Consistency) -> usize {
-        let replicas = self.replica_count(region);
+    fn required_confirmation_count(&self, region: usize, level: Consistency) -> usize {
+        let replicas = self.replica_count_in_region(region);
         match level {
             Consistency::LocalOne => 1,
             Consistency::LocalQuorum | Consistency::EachQuorum => replicas / 2 + 1,
@@ -116,7 +131,7 @@ impl Oracle {
         }
     }
 
-    fn replica_count(&self, region: usize) -> usize {
+    fn replica_count_in_region(&self, region: usize) -> usize {
         let shape = &self.plan().shape;
         let nodes = shape.regions.get(region).map_or(0, |region| region.nodes);
         usize::from(nodes).min(shape.replicas_per_region as usize)
@@ -132,29 +147,36 @@ impl Oracle {
         node: NodeId,
     ) -> BTreeSet<RequestId> {
         let mut seen = BTreeSet::new();
-        let Some(region) = self.nodes().region(node) else { return seen };
-        if read.planned.consistency == Consistency::LocalOne {
+        let Some(region) = self.cluster_history().region_of_node(node) else { return seen };
+        if read.planned_operation.consistency == Consistency::LocalOne {
             return seen;
         }
-        for request in self.possible_writes(read.planned.session) {
-            let Some((coordinator, acknowledged_us)) = request.acknowledged_at() else { continue };
-            let overlap_region = match (request.planned.consistency, read.planned.consistency) {
-                (Consistency::LocalOne, _) | (_, Consistency::LocalOne) => None,
-                (Consistency::LocalQuorum, Consistency::LocalQuorum) => {
-                    self.nodes().region(coordinator).filter(|write_region| *write_region == region)
-                }
-                // A read of all replicas overlaps the write's quorum, whichever region that quorum is in.
-                (Consistency::LocalQuorum, _) => self.nodes().region(coordinator),
-                _ => Some(region),
+        for request in self.possible_writes(read.planned_operation.session) {
+            let Some((coordinator, acknowledged_us)) = request.acknowledging_node_and_time() else {
+                continue;
             };
-            let Some(region) = overlap_region.filter(|_| acknowledged_us < read.sent_us) else { continue };
-            let until_us = read.completed_us.unwrap_or(self.now_us);
-            let span_us = (request.sent_us, acknowledged_us);
-            if self
-                .nodes()
-                .nodes_in_region(region)
-                .all(|node| self.nodes().retains_write(node, Persistence::Transferred, span_us, until_us))
-            {
+            let overlap_region =
+                match (request.planned_operation.consistency, read.planned_operation.consistency) {
+                    (Consistency::LocalOne, _) | (_, Consistency::LocalOne) => None,
+                    (Consistency::LocalQuorum, Consistency::LocalQuorum) => self
+                        .cluster_history()
+                        .region_of_node(coordinator)
+                        .filter(|write_region| *write_region == region),
+                    // A read of all replicas overlaps the write's quorum, whichever region that quorum is in.
+                    (Consistency::LocalQuorum, _) => self.cluster_history().region_of_node(coordinator),
+                    _ => Some(region),
+                };
+            let Some(region) = overlap_region.filter(|_| acknowledged_us < read.sent_at_us) else { continue };
+            let until_us = read.completed_at_us.unwrap_or(self.now_us);
+            let span_us = (request.sent_at_us, acknowledged_us);
+            if self.cluster_history().nodes_possibly_in_region(region).all(|node| {
+                self.cluster_history().must_retain_write(
+                    node,
+                    WritePersistence::AwaitingCheckpoint,
+                    span_us,
+                    until_us,
+                )
+            }) {
                 seen.insert(request.id);
             }
         }

@@ -10,7 +10,7 @@ use crate::plan::{Action, SessionId};
 const IDEMPOTENCY_WINDOW_US: u64 = 110_000_000;
 
 /// The maximum number of attempts that a client makes for one request.
-const ATTEMPTS_MAX: usize = 4;
+const ATTEMPTS_PER_REQUEST_MAX: usize = 4;
 
 impl Oracle {
     /// Returns the maximum number of times that an operation may have taken effect.
@@ -21,7 +21,7 @@ impl Oracle {
         let requests: Vec<&TrackedRequest> = requests.iter().filter_map(|id| self.request(*id)).collect();
         let effects: Vec<&TrackedRequest> =
             requests.iter().copied().filter(|request| request.may_have_effect()).collect();
-        if self.was_deduplicated(&effects) {
+        if self.was_retry_deduplicated(&effects) {
             return 1;
         }
         effects.iter().map(|request| self.applied_attempts_max(request)).sum()
@@ -29,16 +29,18 @@ impl Oracle {
 
     /// Returns whether a request and its retry were both handled by the same node, with no restart in
     /// between. That node then applied the operation only once.
-    fn was_deduplicated(&self, effects: &[&TrackedRequest]) -> bool {
+    fn was_retry_deduplicated(&self, effects: &[&TrackedRequest]) -> bool {
         let [first, second] = effects else { return false };
-        let (Some((node, _)), Some((second_node, end_us))) = (first.applied_at(), second.applied_at()) else {
+        let (Some((node, _)), Some((second_node, end_us))) =
+            (first.applying_node_and_time(), second.applying_node_and_time())
+        else {
             return false;
         };
-        let start_us = first.sent_us;
+        let start_us = first.sent_at_us;
         node == second_node
             && end_us - start_us < IDEMPOTENCY_WINDOW_US
-            && self.nodes().restart_count(node, start_us, end_us) == 0
-            && !self.nodes().had_clock_fault(node, start_us, end_us)
+            && self.cluster_history().restart_count(node, start_us, end_us) == 0
+            && !self.cluster_history().had_clock_fault(node, start_us, end_us)
     }
 
     /// Returns how many times `request` may have been applied because of the client's automatic retries.
@@ -46,25 +48,30 @@ impl Oracle {
     /// A client retries only on the same node. So each restart of that node, which erases its idempotency
     /// keys, allows one more application.
     fn applied_attempts_max(&self, request: &TrackedRequest) -> usize {
-        let until_us = request.completed_us.unwrap_or(u64::MAX);
+        let until_us = request.completed_at_us.unwrap_or(u64::MAX);
         let restarts = match request.status {
             RequestStatus::Acknowledged(node) | RequestStatus::PartialSuccess(node) => {
-                self.nodes().restart_count(node, request.sent_us, until_us)
+                self.cluster_history().restart_count(node, request.sent_at_us, until_us)
             }
-            _ => self.nodes().restart_count_max(request.sent_us, until_us),
+            _ => self.cluster_history().highest_restart_count(request.sent_at_us, until_us),
         };
-        (1 + restarts).min(ATTEMPTS_MAX)
+        (1 + restarts).min(ATTEMPTS_PER_REQUEST_MAX)
     }
 
     /// Returns the lowest and highest value that the session's counter may have on a replica that has all
     /// writes in `required`.
-    pub(crate) fn counter_range(&self, session: SessionId, required: &BTreeSet<RequestId>) -> (i64, i64) {
+    pub(crate) fn possible_counter_range(
+        &self,
+        session: SessionId,
+        required: &BTreeSet<RequestId>,
+    ) -> (i64, i64) {
         let mut counter_min = 0;
         let mut counter_max = 0;
-        let adds = self.possible_writes(session).filter_map(|request| match request.planned.action {
-            Action::Add { amount } => Some((request.id.0, i64::from(amount))),
-            _ => None,
-        });
+        let adds =
+            self.possible_writes(session).filter_map(|request| match request.planned_operation.action {
+                Action::Add { amount } => Some((request.id.0, i64::from(amount))),
+                _ => None,
+            });
         // The set collapses a request and its retry into one entry, because `times_applied_max` accounts for
         // both.
         for (operation, amount) in adds.collect::<BTreeSet<_>>() {

@@ -12,13 +12,13 @@ mod shape;
 
 pub(crate) use fault::FaultParameterSource;
 pub use fault::{
-    Fault, FaultClass, PartitionMode, PlannedFault, UNSUPPORTED_AT_FULL_LEVEL, is_fault_supported,
+    Fault, FaultClass, NetworkPartitionMode, PlannedFault, UNSUPPORTED_AT_FULL_LEVEL, is_fault_supported,
     supported_fault_classes,
 };
 pub use generate::{generate_plan, generate_redis_tasks, has_redis_workload};
 pub use operation::{
     Action, Consistency, Durability, INITIAL_ATTRIBUTE, IdChoice, PlannedOperation, TokenChoice,
-    operation_that_wrote, value_written_by,
+    operation_index_from_value, value_written_by_operation,
 };
 pub use shape::{ClusterShape, LatencyRange, NodeId, RegionShape, SessionId};
 
@@ -86,7 +86,7 @@ impl Plan {
     pub fn zone_name(&self, node: NodeId) -> String {
         let has_zones = self.faults.iter().any(|planned| planned.fault.class() == FaultClass::ZoneLoss);
         self.shape
-            .zone_of(node)
+            .region_and_zone_of_node(node)
             .filter(|_| has_zones)
             .map_or_else(String::new, |(_, zone)| format!("zone-{zone}"))
     }

@@ -167,7 +167,7 @@ impl Action {
 
     /// Returns whether the action sends the ID of an existing session.
     #[must_use]
-    pub fn presents_id(self) -> bool {
+    pub fn presents_session_id(self) -> bool {
         self != Self::Create && self.targets_session()
     }
 }
@@ -177,13 +177,13 @@ pub const INITIAL_ATTRIBUTE: &str = "born";
 
 /// Returns the unique value that an operation writes, given its index in the plan's operations.
 #[must_use]
-pub fn value_written_by(operation: usize) -> String {
+pub fn value_written_by_operation(operation: usize) -> String {
     format!("v{operation}")
 }
 
 /// Returns the index of the planned operation that wrote `value`, or `None` if no planned operation writes
 /// values in this format.
 #[must_use]
-pub fn operation_that_wrote(value: &[u8]) -> Option<usize> {
+pub fn operation_index_from_value(value: &[u8]) -> Option<usize> {
     std::str::from_utf8(value).ok()?.strip_prefix('v')?.parse().ok()
 }

@@ -24,23 +24,23 @@ pub enum KeyKind {
 
 /// Identifies a key in the Redis workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key {
+pub struct WorkloadKey {
     /// The kind of data that the key stores.
     pub kind: KeyKind,
     /// The index of the only region that writes the key, or `None` if any region may write it.
-    pub home_region: Option<usize>,
+    pub sole_writer_region: Option<usize>,
     /// A number that distinguishes keys of the same kind.
     pub number: u64,
 }
 
 /// The number of distinct fields in each hash, and of distinct members in each set. These fields and members
 /// are called slots, and are numbered from 0.
-pub const SLOT_COUNT: u8 = 3;
+pub const SLOTS_PER_HASH_OR_SET: u8 = 3;
 
 /// A Redis command, transaction or script on one [`WorkloadKey`]. Every write uses its request ID as the
 /// value, so a value identifies its writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Command {
+pub enum WorkloadCommand {
     /// Reads the key with `GET`, `HGETALL`, `SMEMBERS` or `MGET`, depending on the key's kind.
     Read,
     /// `SET`, with a TTL in milliseconds if one is given.
@@ -54,48 +54,48 @@ pub enum Command {
     /// `DEL` of the whole key.
     Delete,
     /// Writes the hash field (`HSET`) or adds the set member (`SADD`) that has the given number.
-    PutSlot(u8),
+    PutFieldOrMember(u8),
     /// Removes the hash field (`HDEL`) or the set member (`SREM`) that has the given number.
-    RemoveSlot(u8),
+    RemoveFieldOrMember(u8),
     /// `INCR` of a counter.
     Increment,
     /// Runs a script that deletes a lock, but only if the request with the given ID acquired it.
     ReleaseLock(usize),
     /// Overwrites both keys of a key pair with `GETSET`, in one `MULTI` transaction.
-    TransferInMulti,
+    SetPairInMulti,
     /// Overwrites both keys of a key pair with `GETSET`, in one script.
-    TransferInScript,
+    SetPairInScript,
     /// Starts an optimistic transaction on a key pair: watches both keys with `WATCH`, and reads them with
     /// `MGET`.
-    Watch,
+    WatchPair,
     /// Completes an optimistic transaction by overwriting both keys of a key pair in one `MULTI` block. The
     /// value is the ID of the preceding [`WorkloadCommand::WatchPair`] request.
-    Commit(usize),
+    CommitWatchedPair(usize),
 }
 
 /// The work that a Redis client performs on one connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClientTask {
+pub enum RedisClientTask {
     /// Sends all commands before it reads a reply.
-    Pipeline(Vec<(Key, Command)>),
+    Pipeline(Vec<(WorkloadKey, WorkloadCommand)>),
     /// Acquires a lock, and releases it after the given number of milliseconds.
-    Lock(Key, u64),
+    HoldLock(WorkloadKey, u64),
     /// Overwrites both keys of a key pair, in an optimistic transaction that uses `WATCH`.
-    Transfer(Key),
+    SetPairWithWatch(WorkloadKey),
     /// Simulates a web request, which reads a session and saves it after the given number of milliseconds.
-    WebRequest(Key, u64),
+    WebRequest(WorkloadKey, u64),
 }
 
 /// A client task together with its start time and target node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ScheduledTask {
+pub struct ScheduledRedisTask {
     /// The start time, in milliseconds after the workload and fault injection begin.
     pub at_ms: u64,
     /// The index of the client's region.
-    pub region: usize,
+    pub region_index: usize,
     /// Selects the node to connect to. It is an index into the region's running nodes, taken modulo their
     /// number.
     pub node_selector: usize,
     /// The work that the client performs.
-    pub task: ClientTask,
+    pub task: RedisClientTask,
 }

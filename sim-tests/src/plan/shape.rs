@@ -131,7 +131,7 @@ fn is_none(browsers: &u16) -> bool {
 impl ClusterShape {
     /// Returns the number of nodes that the cluster starts with.
     #[must_use]
-    pub fn node_count(&self) -> u16 {
+    pub fn initial_node_count(&self) -> u16 {
         self.regions.iter().map(|region| region.nodes).sum()
     }
 
@@ -147,7 +147,7 @@ impl ClusterShape {
     /// Returns the region and availability zone indexes of an initial node. A region's nodes are assigned
     /// round-robin to three zones.
     #[must_use]
-    pub fn zone_of(&self, node: NodeId) -> Option<(usize, usize)> {
+    pub fn region_and_zone_of_node(&self, node: NodeId) -> Option<(usize, usize)> {
         let (_, region) = self.nodes_with_regions().find(|(candidate, _)| *candidate == node)?;
         Some((
             region,
@@ -161,17 +161,17 @@ impl ClusterShape {
     /// Returns all nodes in the same availability zone as `node`, including `node` itself.
     #[must_use]
     pub fn nodes_in_same_zone(&self, node: NodeId) -> Vec<NodeId> {
-        let zone = self.zone_of(node);
+        let zone = self.region_and_zone_of_node(node);
         self.nodes_with_regions()
             .map(|(candidate, _)| candidate)
-            .filter(|candidate| self.zone_of(*candidate) == zone)
+            .filter(|candidate| self.region_and_zone_of_node(*candidate) == zone)
             .collect()
     }
 
     /// Returns how long a node keeps a partition that has moved away (`replication.release_after_ms`). The
     /// value is long enough for a healthy new replica to write the partition to disk.
     #[must_use]
-    pub fn release_after_ms(&self) -> u64 {
+    pub fn partition_release_delay_ms(&self) -> u64 {
         self.checkpoint_interval_ms + self.sync_interval_ms + 1_000
     }
 

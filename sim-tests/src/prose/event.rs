@@ -2,7 +2,7 @@
 
 use super::request::{describe_request, describe_request_briefly};
 use super::response::{describe_result, describe_session_state};
-use super::{ClusterNames, pluralize, substitute_node_names};
+use super::{ClusterNames, format_count, substitute_node_names};
 use crate::plan::{FaultClass, NodeId, Plan};
 use crate::record::{DiskLoss, FeedEvent, IdVersion, NodeState, Phase, RunEvent};
 
@@ -19,27 +19,28 @@ pub fn format_event_line(at_us: u64, event: &RunEvent, plan: &Plan, names: &Clus
 }
 
 /// Describes a simulation event in one line of text, without its time.
-pub(crate) fn describe_event(happening: &RunEvent, plan: &Plan, names: &ClusterNames) -> String {
+pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterNames) -> String {
     let node = |id: &NodeId| names.node_name(*id);
-    match happening {
+    match run_event {
         RunEvent::PhaseStarted(phase) => phase_name(*phase).to_owned(),
-        RunEvent::RequestSent { operation, is_retry, presented_id } => {
-            let call = describe_request(*operation, *is_retry, plan.operations.get(*operation));
+        RunEvent::RequestSent { operation: operation_index, is_retry, presented_id } => {
+            let call = describe_request(*operation_index, *is_retry, plan.operations.get(*operation_index));
             if *presented_id == IdVersion::Original {
                 call
             } else {
                 format!("{call}, presenting {presented_id}")
             }
         }
-        RunEvent::RequestCompleted { operation, is_retry, result } => {
-            let call = describe_request_briefly(*operation, *is_retry, plan.operations.get(*operation));
+        RunEvent::RequestCompleted { operation: operation_index, is_retry, result } => {
+            let call =
+                describe_request_briefly(*operation_index, *is_retry, plan.operations.get(*operation_index));
             format!("{call}: {}", describe_result(result, names))
         }
         RunEvent::RedisRequestSent(request) => format!(
             "Redis request {} to {} on connection {}: {:?} on {:?}",
             request.id,
             node(&request.node),
-            request.connection,
+            request.connection_id,
             request.command,
             request.key
         ),
@@ -53,13 +54,16 @@ pub(crate) fn describe_event(happening: &RunEvent, plan: &Plan, names: &ClusterN
         RunEvent::HandoverCompleted { node: id } => {
             format!("{} reports that it has handed over all of its data", node(id))
         }
-        RunEvent::FaultStarted { fault, class } => {
-            format!("fault {fault} begins: {}", describe_fault_by_index(*fault, *class, plan, names))
+        RunEvent::FaultStarted { fault_index, class } => {
+            format!(
+                "fault {fault_index} begins: {}",
+                describe_fault_by_index(*fault_index, *class, plan, names)
+            )
         }
-        RunEvent::FaultObserved { fault, class } => {
-            format!("fault {fault} ({}) has had an effect", class.name())
+        RunEvent::FaultTookEffect { fault_index, class } => {
+            format!("fault {fault_index} ({}) has had an effect", class.name())
         }
-        RunEvent::FaultEnded { fault, class } => format!("fault {fault} ({}) ends", class.name()),
+        RunEvent::FaultEnded { fault_index, class } => format!("fault {fault_index} ({}) ends", class.name()),
         RunEvent::SessionProbed { node: id, session, observed, state_hash } => {
             format!(
                 "{} stores {session} as: {} (state {state_hash:016x})",
@@ -67,16 +71,17 @@ pub(crate) fn describe_event(happening: &RunEvent, plan: &Plan, names: &ClusterN
                 describe_session_state(observed)
             )
         }
-        RunEvent::ReceiptIssued { node: id, session, region, replicas } => {
-            let counted = pluralize(replicas.len() as u64, "replica");
+        RunEvent::RevocationReceiptIssued { node: id, session, region, replicas } => {
+            let counted = format_count(replicas.len() as u64, "replica");
             format!(
                 "{} reports that the revocation of {session} is applied in {region} ({counted})",
                 node(id)
             )
         }
         RunEvent::FreshnessReported { node: id, session, regions } => {
-            let details =
-                regions.iter().map(|known| format!("{} {:.3} s", known.region, known.as_of_us as f64 / 1e6));
+            let details = regions
+                .iter()
+                .map(|known| format!("{} {:.3} s", known.region, known.caught_up_to_us as f64 / 1e6));
             format!(
                 "{} reports that its copy of {session} is current as of: {}",
                 node(id),
@@ -86,9 +91,11 @@ pub(crate) fn describe_event(happening: &RunEvent, plan: &Plan, names: &ClusterN
         RunEvent::FeedEventReceived { region, partition, event } => {
             let region = plan.shape.regions.get(*region).map_or("", |region| region.name.as_str());
             let details = match event {
-                FeedEvent::AttributeWritten { operation, .. } => format!("the write of request {operation}"),
+                FeedEvent::AttributeWritten { operation_index, .. } => {
+                    format!("the write of request {operation_index}")
+                }
                 FeedEvent::Revoked { session } => format!("the revocation of {session}"),
-                FeedEvent::Missed => "missed events".to_owned(),
+                FeedEvent::WritesMissed => "missed events".to_owned(),
             };
             format!("the change feed in {region} reports {details} (partition {partition})")
         }
@@ -96,15 +103,22 @@ pub(crate) fn describe_event(happening: &RunEvent, plan: &Plan, names: &ClusterN
             "{} sampled: {} records, {} bytes buffered, {} bytes deferred, clock {:+} ms, membership epoch \
              {}",
             node(id),
-            sample.records,
-            sample.buffered_bytes,
-            sample.deferred_bytes,
+            sample.record_count,
+            sample.largest_peer_buffer_bytes,
+            sample.deferred_write_bytes,
             sample.clock_offset_ms,
-            sample.membership.0
+            sample.membership_epoch_and_hash.0
         ),
-        RunEvent::WriteStamped { node: id, replica, incarnation, partition, seq, hlc } => format!(
-            "{} (replica {replica}, incarnation {incarnation}) wrote entry {seq} of partition {partition} \
-             with timestamp {hlc}",
+        RunEvent::WriteTimestamped {
+            node: id,
+            replica_id,
+            incarnation,
+            partition,
+            sequence_number,
+            hlc_timestamp,
+        } => format!(
+            "{} (replica {replica_id}, incarnation {incarnation}) wrote entry {sequence_number} of partition {partition} \
+             with timestamp {hlc_timestamp}",
             node(id)
         ),
         RunEvent::PoisonRejected { node: id } => format!("{} rejected an invalid log entry", node(id)),
@@ -112,7 +126,7 @@ pub(crate) fn describe_event(happening: &RunEvent, plan: &Plan, names: &ClusterN
         RunEvent::FencingFailed { node: id } => {
             format!("{} should have been fenced, but was admitted or served a request", node(id))
         }
-        RunEvent::WritesDeferred => {
+        RunEvent::EndedEarlyWithDeferredWrites => {
             "writes with future timestamps are deferred, so the run ends early".to_owned()
         }
         RunEvent::ViolationDetected { invariant, detail } => {
@@ -149,9 +163,9 @@ fn describe_node_state(state: NodeState) -> &'static str {
 
 fn describe_disk_loss(loss: DiskLoss) -> &'static str {
     match loss {
-        DiskLoss::Unsynced => "its unsynced writes",
+        DiskLoss::UnsyncedWrites => "its unsynced writes",
         DiskLoss::OneRecord => "at most one record to disk corruption",
-        DiskLoss::All => "its disk",
+        DiskLoss::WholeDisk => "its disk",
         DiskLoss::SinceBackup { .. } => "all writes since its disk was copied",
     }
 }

@@ -1,7 +1,7 @@
 //! Formats faults as sentences.
 
 use super::{ClusterNames, format_duration_ms};
-use crate::plan::{Fault, PartitionMode};
+use crate::plan::{Fault, NetworkPartitionMode};
 
 /// Describes a fault in one sentence, without its start time or duration.
 #[must_use]
@@ -141,10 +141,10 @@ fn describe_disk_or_cluster_fault(fault: &Fault, names: &ClusterNames) -> String
     }
 }
 
-fn describe_partition_mode(mode: PartitionMode) -> &'static str {
+fn describe_partition_mode(mode: NetworkPartitionMode) -> &'static str {
     match mode {
-        PartitionMode::Drop => "messages are dropped",
-        PartitionMode::Hold => "messages are delayed until it heals",
+        NetworkPartitionMode::Drop => "messages are dropped",
+        NetworkPartitionMode::Hold => "messages are delayed until it heals",
     }
 }
 

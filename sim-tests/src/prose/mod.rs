@@ -36,7 +36,7 @@ pub fn format_duration_ms(ms: u64) -> String {
 
 /// Formats a number with a singular or plural noun, such as `1 node` or `3 nodes`.
 #[must_use]
-pub fn pluralize(number: impl Into<u64>, noun: &str) -> String {
+pub fn format_count(number: impl Into<u64>, noun: &str) -> String {
     let number = number.into();
     let plural = if number == 1 { "" } else { "s" };
     format!("{number} {noun}{plural}")
@@ -45,9 +45,9 @@ pub fn pluralize(number: impl Into<u64>, noun: &str) -> String {
 /// Returns a sentence saying that `run_count` runs ended early, because a clock fault made nodes hold back
 /// writes with future timestamps. Returns `None` if `run_count` is zero.
 #[must_use]
-pub fn ended_early_note(runs: u64) -> Option<String> {
-    let ended = pluralize(runs, "run");
-    (runs > 0).then(|| format!("{ended} ended early because a clock fault caused writes to be deferred"))
+pub fn describe_early_ended_runs(run_count: u64) -> Option<String> {
+    let ended = format_count(run_count, "run");
+    (run_count > 0).then(|| format!("{ended} ended early because a clock fault caused writes to be deferred"))
 }
 
 #[cfg(test)]
@@ -62,12 +62,12 @@ mod tests {
 
     #[test]
     fn notes_runs_that_ended_early() {
-        assert_eq!(ended_early_note(0), None);
-        assert!(ended_early_note(2).unwrap().starts_with("2 runs ended early"));
+        assert_eq!(describe_early_ended_runs(0), None);
+        assert!(describe_early_ended_runs(2).unwrap().starts_with("2 runs ended early"));
     }
 
     #[test]
     fn uses_singular_only_for_one() {
-        assert_eq!([pluralize(0_u32, "call"), pluralize(1_u32, "call")], ["0 calls", "1 call"]);
+        assert_eq!([format_count(0_u32, "call"), format_count(1_u32, "call")], ["0 calls", "1 call"]);
     }
 }

@@ -6,8 +6,8 @@ use crate::plan::{ClusterShape, NodeId};
 /// A node that joins during the run is named by its number instead, such as `node 9`.
 #[derive(Clone, Debug)]
 pub struct ClusterNames {
-    nodes: Vec<String>,
-    regions: Vec<String>,
+    node_names: Vec<String>,
+    region_names: Vec<String>,
 }
 
 impl ClusterNames {
@@ -19,15 +19,15 @@ impl ClusterNames {
         let nodes =
             shape.regions.iter().flat_map(|region| -> Vec<String> { numbered(&region.name, region.nodes) });
         Self {
-            nodes: nodes.collect(),
-            regions: shape.regions.iter().map(|region| region.name.clone()).collect(),
+            node_names: nodes.collect(),
+            region_names: shape.regions.iter().map(|region| region.name.clone()).collect(),
         }
     }
 
     /// Returns a node's name, such as `eu-2`. For a node that joined during the run, returns `node N`.
     #[must_use]
     pub fn node_name(&self, id: NodeId) -> String {
-        self.nodes.get(usize::from(id.0)).cloned().unwrap_or_else(|| id.to_string())
+        self.node_names.get(usize::from(id.0)).cloned().unwrap_or_else(|| id.to_string())
     }
 
     /// Returns the names of the given nodes, separated by commas.
@@ -40,32 +40,32 @@ impl ClusterNames {
     #[must_use]
     pub fn region_name(&self, index: impl Into<usize>) -> String {
         let index = index.into();
-        self.regions.get(index).cloned().unwrap_or_else(|| format!("region {index}"))
+        self.region_names.get(index).cloned().unwrap_or_else(|| format!("region {index}"))
     }
 
     /// Returns the ID of the node that is called `name`.
     #[must_use]
-    pub fn find_node(&self, name: &str) -> Option<NodeId> {
-        let index = self.nodes.iter().position(|node| node == name)?;
+    pub fn find_node_id(&self, name: &str) -> Option<NodeId> {
+        let index = self.node_names.iter().position(|node| node == name)?;
         u16::try_from(index).ok().map(NodeId)
     }
 
     /// Returns the index of the region that is called `name`.
     #[must_use]
-    pub fn find_region(&self, name: &str) -> Option<u16> {
-        let index = self.regions.iter().position(|region| region == name)?;
+    pub fn find_region_index(&self, name: &str) -> Option<u16> {
+        let index = self.region_names.iter().position(|region| region == name)?;
         u16::try_from(index).ok()
     }
 
     /// Returns the names of the nodes that the cluster starts with, ordered by node ID.
     #[must_use]
-    pub fn all_nodes(&self) -> &[String] {
-        &self.nodes
+    pub fn initial_node_names(&self) -> &[String] {
+        &self.node_names
     }
 
     /// Returns the names of all regions, ordered by index.
     #[must_use]
-    pub fn all_regions(&self) -> &[String] {
-        &self.regions
+    pub fn region_names(&self) -> &[String] {
+        &self.region_names
     }
 }

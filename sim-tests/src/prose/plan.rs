@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ClusterNames, describe_fault, format_duration_ms, pluralize};
+use super::{ClusterNames, describe_fault, format_count, format_duration_ms};
 use crate::plan::{Action, ClusterShape, LatencyRange, Level, Plan, PlannedFault};
 
 /// Describes a plan as lines of text: its seed, cluster, latencies, workload and fault schedule.
@@ -10,7 +10,7 @@ use crate::plan::{Action, ClusterShape, LatencyRange, Level, Plan, PlannedFault}
 pub fn describe_plan(plan: &Plan) -> Vec<String> {
     let names = ClusterNames::new(&plan.shape);
     let mut lines = vec![
-        describe_plan_source(plan),
+        describe_seed_and_scenario(plan),
         describe_cluster(&plan.shape),
         describe_latencies(&plan.shape),
         describe_workload(plan),
@@ -19,7 +19,7 @@ pub fn describe_plan(plan: &Plan) -> Vec<String> {
         lines.push("Faults: none.".to_owned());
     } else {
         let faults = plan.faults.len() as u64;
-        lines.push(format!("Schedule of {} (start time and duration):", pluralize(faults, "fault")));
+        lines.push(format!("Schedule of {} (start time and duration):", format_count(faults, "fault")));
         lines.extend(plan.faults.iter().map(|planned| fault_schedule_line(planned, &names)));
     }
     lines.push(format!(
@@ -29,7 +29,7 @@ pub fn describe_plan(plan: &Plan) -> Vec<String> {
     lines
 }
 
-fn describe_plan_source(plan: &Plan) -> String {
+fn describe_seed_and_scenario(plan: &Plan) -> String {
     let level = match plan.level {
         Level::Core => "core level",
         Level::Full => "full level",
@@ -45,13 +45,13 @@ fn describe_cluster(shape: &ClusterShape) -> String {
     let regions: Vec<String> = shape
         .regions
         .iter()
-        .map(|region| format!("{} ({})", region.name, pluralize(region.nodes, "node")))
+        .map(|region| format!("{} ({})", region.name, format_count(region.nodes, "node")))
         .collect();
     format!(
         "Cluster: {}; {} per region, {}; idle timeout {}, absolute timeout {}.",
         regions.join(", "),
-        pluralize(shape.replicas_per_region, "replica"),
-        pluralize(shape.partition_count, "partition"),
+        format_count(shape.replicas_per_region, "replica"),
+        format_count(shape.partition_count, "partition"),
         format_duration_ms(shape.idle_timeout_ms),
         format_duration_ms(shape.absolute_timeout_ms),
     )
@@ -81,9 +81,9 @@ fn describe_workload(plan: &Plan) -> String {
     let listed = if kinds.is_empty() { String::new() } else { format!(": {}", kinds.join(", ")) };
     format!(
         "Workload: {} from {} on {} over {}{listed}.",
-        pluralize(plan.operations.len() as u64, "request"),
-        pluralize(plan.shape.clients, "client"),
-        pluralize(plan.shape.sessions, "session"),
+        format_count(plan.operations.len() as u64, "request"),
+        format_count(plan.shape.clients, "client"),
+        format_count(plan.shape.sessions, "session"),
         format_duration_ms(plan.chaos_ms),
     )
 }

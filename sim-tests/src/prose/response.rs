@@ -14,7 +14,7 @@ pub(crate) fn describe_result(result: &RequestResult, names: &ClusterNames) -> S
             format!("{} returned: {}", names.node_name(*node), describe_session_state(seen))
         }
         RequestResult::Rejected(reason) => format!("rejected: {}", rejection_text(*reason)),
-        RequestResult::Unknown => "result unknown".to_owned(),
+        RequestResult::OutcomeUnknown => "result unknown".to_owned(),
     }
 }
 
@@ -22,37 +22,40 @@ fn rejection_text(rejection: Rejection) -> &'static str {
     match rejection {
         Rejection::NotFound => "not found",
         Rejection::Revoked => "revoked",
-        Rejection::Rotated => "the ID was replaced by a rotation",
-        Rejection::AlreadyRotated => "the ID was already rotated",
+        Rejection::IdRotated => "the ID was replaced by a rotation",
+        Rejection::IdAlreadyRotated => "the ID was already rotated",
         Rejection::AlreadyExists => "already exists",
-        Rejection::NotYet => "not yet replicated",
+        Rejection::CausalTokenNotReached => "not yet replicated",
         Rejection::Unavailable => "unavailable",
-        Rejection::Invalid => "invalid request",
+        Rejection::InvalidRequest => "invalid request",
     }
 }
 
 /// Describes the state of a session as a replica reported it.
 pub(super) fn describe_session_state(state: &ObservedState) -> String {
     match state {
-        ObservedState::Live(live) => format!("live, {}", describe_content(live)),
+        ObservedState::Live(live) => format!("live, {}", describe_session_content(live)),
         ObservedState::Revoked => "revoked".to_owned(),
-        ObservedState::Rotated => "rotated to a new ID".to_owned(),
+        ObservedState::IdRotated => "rotated to a new ID".to_owned(),
         ObservedState::Absent => "not found".to_owned(),
-        ObservedState::Partial => "incomplete record".to_owned(),
+        ObservedState::IncompleteRecord => "incomplete record".to_owned(),
     }
 }
 
-fn describe_content(content: &ObservedContent) -> String {
+fn describe_session_content(content: &ObservedContent) -> String {
     let attributes: Vec<String> =
         content.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    let members: Vec<&str> = content.members.iter().map(String::as_str).collect();
+    let members: Vec<&str> = content.set_members.iter().map(String::as_str).collect();
     format!(
         "{{{}}} counter={} set={{{}}} principal={}{}, expires at {} ms, absolute deadline {} ms",
         attributes.join(" "),
         content.counter,
         members.join(" "),
         content.principal.as_deref().unwrap_or("none"),
-        content.id.filter(|id| *id != IdVersion::Original).map_or(String::new(), |id| format!(", {id}")),
+        content
+            .current_id
+            .filter(|id| *id != IdVersion::Original)
+            .map_or(String::new(), |id| format!(", {id}")),
         content.expires_at_ms,
         content.absolute_deadline_ms
     )

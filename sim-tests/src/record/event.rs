@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::{RedisCounts, RedisReply, RedisRequest};
+use super::{RedisReply, RedisRequest, RedisRequestCounts};
 use crate::plan::{FaultClass, NodeId, SessionId};
 
 /// The value that stands in for the hash of a session's state if the node has lost the record to disk
@@ -44,16 +44,16 @@ pub enum NodeState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DiskLoss {
     /// The node lost the writes that it had not synced.
-    Unsynced,
+    UnsyncedWrites,
     /// At most one record was corrupted. The node can detect the corruption.
     OneRecord,
     /// The node lost its whole disk.
-    All,
+    WholeDisk,
     /// The node restarted from a backup of its disk, and lost everything written since that backup.
     SinceBackup {
         /// The index in the plan of the fault that restored the backup. The backup was taken when that fault
         /// started.
-        fault: usize,
+        fault_index: usize,
     },
 }
 
@@ -85,11 +85,11 @@ pub struct ObservedContent {
     /// The value of the session's only counter (`n`), or 0 if the counter does not exist.
     pub counter: i64,
     /// The members of the session's only set (`s`).
-    pub members: BTreeSet<String>,
+    pub set_members: BTreeSet<String>,
     /// The user (principal) who is logged in, if any.
     pub principal: Option<String>,
     /// The session's current ID, if the node revealed it.
-    pub id: Option<IdVersion>,
+    pub current_id: Option<IdVersion>,
     /// The absolute deadline that the node reports, in milliseconds since the Unix epoch.
     pub absolute_deadline_ms: u64,
     /// The earlier of the idle and absolute deadlines, in milliseconds since the Unix epoch.
@@ -105,11 +105,11 @@ pub enum ObservedState {
     Revoked,
     /// The session ID that the read used is no longer accepted, because a rotation has replaced it with a new
     /// ID.
-    Rotated,
+    IdRotated,
     /// The session does not exist or has expired. Nodes do not distinguish the two cases.
     Absent,
     /// The replica has received only some of the session's writes, and knows that its record is incomplete.
-    Partial,
+    IncompleteRecord,
 }
 
 /// The reason why a request was rejected. A rejected request is guaranteed to have had no effect.
@@ -120,18 +120,18 @@ pub enum Rejection {
     /// The session was revoked.
     Revoked,
     /// The request's session ID is no longer accepted, because a rotation has replaced it with a new ID.
-    Rotated,
+    IdRotated,
     /// The request tried to rotate a session ID that an earlier rotation has already replaced. The ID is
     /// still in its grace period, but cannot be rotated again.
-    AlreadyRotated,
+    IdAlreadyRotated,
     /// The session to create already exists.
     AlreadyExists,
     /// The node did not receive the writes that the request's causal token covers in time (`NOT_YET`).
-    NotYet,
+    CausalTokenNotReached,
     /// The node was not ready, or the client could not reach any node and never sent the request.
     Unavailable,
     /// The request itself was invalid.
-    Invalid,
+    InvalidRequest,
 }
 
 /// The result of a request, as the client sees it.
@@ -157,33 +157,33 @@ pub enum RequestResult {
     /// The request was rejected and had no effect.
     Rejected(Rejection),
     /// The client does not know whether the request took effect, for example after a timeout.
-    Unknown,
+    OutcomeUnknown,
 }
 
 /// A snapshot of a node's internal state, which the simulator takes periodically for the invariant checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct NodeSample {
     /// For each partition that the node stores, a hash of all of its records.
-    pub digests: BTreeMap<u16, u128>,
+    pub digests_by_partition: BTreeMap<u16, u128>,
     /// The number of records in all of the node's partitions.
-    pub records: u64,
+    pub record_count: u64,
     /// The size of the node's largest per-peer replication buffer, in bytes.
-    pub buffered_bytes: u64,
+    pub largest_peer_buffer_bytes: u64,
     /// The total size of the replicated writes that the node has not applied yet because their timestamps are
     /// too far in the future, in bytes.
-    pub deferred_bytes: u64,
+    pub deferred_write_bytes: u64,
     /// The node's wall clock minus true time, in milliseconds.
     pub clock_offset_ms: i64,
     /// The version number (epoch) of the node's cluster membership, and a hash of that membership.
-    pub membership: (u64, u64),
+    pub membership_epoch_and_hash: (u64, u64),
     /// Whether partitions are being moved to new replicas that do not have all of their data yet.
     pub is_rebalancing: bool,
     /// The number of bytes of gossip (anti-entropy) messages that the node has sent since it started. It is
     /// `None` in core-level simulations, which do not encode these messages.
-    pub gossip_bytes: Option<u64>,
+    pub sent_gossip_bytes: Option<u64>,
     /// The number of peers that the node is connected to. It is always 0 unless the simulation runs whole
     /// nodes.
-    pub connected_peers: usize,
+    pub connected_peer_count: usize,
 }
 
 /// A node's claim about how up to date it is with one region's writes.
@@ -193,7 +193,7 @@ pub struct RegionFreshness {
     pub region: String,
     /// The time up to which the node claims to have every write of `replicas`, in microseconds since the
     /// start of the run.
-    pub as_of_us: u64,
+    pub caught_up_to_us: u64,
     /// The region's replicas whose writes the node claims to have.
     pub replicas: Vec<NodeId>,
 }
@@ -204,9 +204,9 @@ pub enum FeedEvent {
     /// An attribute was written.
     AttributeWritten {
         /// The index in the plan of the operation that wrote the attribute.
-        operation: usize,
+        operation_index: usize,
         /// The ID of the replica that accepted the write.
-        replica: u32,
+        replica_id: u32,
         /// The time of the write according to the accepting replica's clock, in milliseconds since the Unix
         /// epoch.
         at_ms: u64,
@@ -217,7 +217,7 @@ pub enum FeedEvent {
         session: SessionId,
     },
     /// The feed has a gap: it cannot report some of the partition's writes.
-    Missed,
+    WritesMissed,
 }
 
 /// An event in a simulated run, which is recorded and checked against the invariants.
@@ -276,22 +276,22 @@ pub enum RunEvent {
     /// its node was already down.
     FaultStarted {
         /// The fault's index in the plan.
-        fault: usize,
+        fault_index: usize,
         /// The kind of fault.
         class: FaultClass,
     },
     /// A fault had its first effect, such as a dropped message, a lost batch or a read of a wrong clock. This
     /// is recorded at most once per fault.
-    FaultObserved {
+    FaultTookEffect {
         /// The fault's index in the plan.
-        fault: usize,
+        fault_index: usize,
         /// The kind of fault.
         class: FaultClass,
     },
     /// A fault ended.
     FaultEnded {
         /// The fault's index in the plan.
-        fault: usize,
+        fault_index: usize,
         /// The kind of fault.
         class: FaultClass,
     },
@@ -308,7 +308,7 @@ pub enum RunEvent {
         state_hash: u128,
     },
     /// A node reported, in a revocation receipt, that every replica of a region has applied a revocation.
-    ReceiptIssued {
+    RevocationReceiptIssued {
         /// The node that reported the revocation as applied.
         node: NodeId,
         /// The revoked session.
@@ -345,20 +345,20 @@ pub enum RunEvent {
         sample: NodeSample,
     },
     /// A node accepted a write, and assigned it a unique ID and a timestamp.
-    WriteStamped {
+    WriteTimestamped {
         /// The node that accepted the write.
         node: NodeId,
         /// The replica ID that the cluster assigned to the node.
-        replica: u16,
+        replica_id: u16,
         /// A number that increases each time the node starts.
         incarnation: u32,
         /// The partition that was written.
         partition: u16,
         /// The write's sequence number. It counts the writes to this partition that the node has accepted
         /// since it started.
-        seq: u64,
+        sequence_number: u64,
         /// The write's hybrid logical clock timestamp.
-        hlc: u64,
+        hlc_timestamp: u64,
     },
     /// A node rejected a malformed or forged log entry from a peer.
     PoisonRejected {
@@ -377,7 +377,7 @@ pub enum RunEvent {
     },
     /// The run ends early, because the replicas cannot converge in time. Some nodes are holding back writes
     /// to which a wrong clock gave timestamps far in the future.
-    WritesDeferred,
+    EndedEarlyWithDeferredWrites,
     /// The simulation detected an invariant violation directly, instead of through the checks on recorded
     /// events.
     ViolationDetected {
@@ -404,12 +404,12 @@ pub struct Violation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestCounts {
     /// The number of acknowledged writes and served reads.
-    pub succeeded: u64,
+    pub succeeded_count: u64,
     /// The number of requests that were rejected and had no effect.
-    pub rejected: u64,
+    pub rejected_count: u64,
     /// The number of requests whose outcome is unknown, or that were applied but confirmed by too few
     /// replicas.
-    pub unknown: u64,
+    pub unknown_outcome_count: u64,
 }
 
 /// The result and statistics of a finished run.
@@ -425,15 +425,15 @@ pub struct RunOutcome {
     /// The number of recorded events.
     pub event_count: u64,
     /// How long the run took in simulated time, in microseconds.
-    pub simulated_us: u64,
+    pub simulated_duration_us: u64,
     /// The number of session API (non-Redis) requests, by result.
-    pub counts: RequestCounts,
+    pub request_counts: RequestCounts,
     /// The number of Redis requests, by result.
-    pub redis: RedisCounts,
+    pub redis_counts: RedisRequestCounts,
     /// The number of faults that were injected.
-    pub faults_started: u64,
+    pub started_fault_count: u64,
     /// The fault classes that were injected, and whether at least one fault of each class had an effect.
-    pub faults: BTreeMap<FaultClass, bool>,
+    pub fault_coverage: BTreeMap<FaultClass, bool>,
     /// Every event with its time in microseconds. Empty unless the recorder was asked to keep the timeline.
     pub timeline: Vec<(u64, RunEvent)>,
 }

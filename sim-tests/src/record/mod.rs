@@ -11,7 +11,7 @@ pub use event::{
     DiskLoss, FeedEvent, IdVersion, LOST_RECORD_HASH, NodeSample, NodeState, ObservedContent, ObservedState,
     Phase, RegionFreshness, Rejection, RequestCounts, RequestResult, RunEvent, RunOutcome, Violation,
 };
-pub use redis::{RedisCounts, RedisReply, RedisRequest};
+pub use redis::{RedisReply, RedisRequest, RedisRequestCounts};
 
 pub(crate) use shared::SharedRecorder;
 
@@ -31,12 +31,12 @@ pub const START_UNIX_MS: u64 = 1_767_225_600_000;
 /// Both simulation levels use this recorder, so they share the same checks.
 pub struct Recorder {
     trace_hasher: Xxh3,
-    checker: InvariantChecker,
+    invariant_checker: InvariantChecker,
     timeline: Option<Vec<(u64, RunEvent)>>,
     event_count: u64,
-    faults_started: u64,
+    started_fault_count: u64,
     has_deferred_writes: bool,
-    violation: Option<Violation>,
+    first_violation: Option<Violation>,
 }
 
 impl Recorder {
@@ -46,12 +46,12 @@ impl Recorder {
     pub fn new(plan: &Plan, keep_timeline: bool) -> Self {
         Self {
             trace_hasher: Xxh3::new(),
-            checker: InvariantChecker::new(plan),
+            invariant_checker: InvariantChecker::new(plan),
             timeline: keep_timeline.then(Vec::new),
             event_count: 0,
-            faults_started: 0,
+            started_fault_count: 0,
             has_deferred_writes: false,
-            violation: None,
+            first_violation: None,
         }
     }
 
@@ -61,46 +61,46 @@ impl Recorder {
     pub fn record(&mut self, at_us: u64, event: RunEvent) -> bool {
         (at_us, &event).hash(&mut self.trace_hasher);
         self.event_count += 1;
-        self.faults_started += u64::from(matches!(event, RunEvent::FaultStarted { .. }));
-        self.has_deferred_writes |= event == RunEvent::WritesDeferred;
-        if self.violation.is_none() {
-            self.violation = self.checker.check_event(at_us, &event).err();
+        self.started_fault_count += u64::from(matches!(event, RunEvent::FaultStarted { .. }));
+        self.has_deferred_writes |= event == RunEvent::EndedEarlyWithDeferredWrites;
+        if self.first_violation.is_none() {
+            self.first_violation = self.invariant_checker.check_event(at_us, &event).err();
         }
         if let Some(timeline) = &mut self.timeline {
             timeline.push((at_us, event));
         }
-        self.violation.is_none()
+        self.first_violation.is_none()
     }
 
     /// Adds a low-level detail, such as a sent message or a random number, to the hash that shows whether two
     /// runs were identical. The detail is not checked against the invariants.
-    pub fn trace(&mut self, at_us: u64, detail: &impl Hash) {
+    pub fn add_to_trace_hash(&mut self, at_us: u64, detail: &impl Hash) {
         (at_us, detail).hash(&mut self.trace_hasher);
     }
 
     /// Returns whether an invariant has been violated.
     #[must_use]
     pub fn has_violation(&self) -> bool {
-        self.violation.is_some()
+        self.first_violation.is_some()
     }
 
     /// Runs the end-of-run checks and returns the outcome. `simulated_us` is the run's duration in simulated
     /// time.
     #[must_use]
-    pub fn finish(mut self, simulated_us: u64) -> RunOutcome {
-        if self.violation.is_none() {
-            self.violation = self.checker.finish(simulated_us).err();
+    pub fn finish(mut self, simulated_duration_us: u64) -> RunOutcome {
+        if self.first_violation.is_none() {
+            self.first_violation = self.invariant_checker.check_end_of_run(simulated_duration_us).err();
         }
         RunOutcome {
-            violation: self.violation,
+            violation: self.first_violation,
             has_deferred_writes: self.has_deferred_writes,
             trace_hash: self.trace_hasher.digest128(),
             event_count: self.event_count,
-            simulated_us,
-            counts: self.checker.request_counts(),
-            redis: self.checker.redis_counts(),
-            faults_started: self.faults_started,
-            faults: self.checker.fault_coverage(),
+            simulated_duration_us,
+            request_counts: self.invariant_checker.request_counts(),
+            redis_counts: self.invariant_checker.redis_counts(),
+            started_fault_count: self.started_fault_count,
+            fault_coverage: self.invariant_checker.fault_coverage(),
             timeline: self.timeline.unwrap_or_default(),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::plan::redis::{Command, Key};
+use crate::plan::redis::{WorkloadCommand, WorkloadKey};
 use crate::plan::{FaultClass, NodeId};
 
 /// A request that a Redis client sent.
@@ -11,17 +11,17 @@ pub struct RedisRequest {
     /// The request's ID. Requests are numbered from 0 in the order in which they are sent.
     pub id: usize,
     /// The ID of the first request in the same pipeline.
-    pub pipeline: usize,
+    pub pipeline_first_request_id: usize,
     /// The ID of the client's connection, which is unique in the run.
-    pub connection: usize,
+    pub connection_id: usize,
     /// The index of the region that contains both the client and the node.
-    pub region: usize,
+    pub region_index: usize,
     /// The node that the client is connected to.
     pub node: NodeId,
     /// The key that the command operates on.
-    pub key: Key,
+    pub key: WorkloadKey,
     /// The command, transaction or script that was sent.
-    pub command: Command,
+    pub command: WorkloadCommand,
 }
 
 /// A RESP2 reply.
@@ -42,24 +42,24 @@ pub enum RedisReply {
 
 /// Statistics on the Redis requests of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RedisCounts {
+pub struct RedisRequestCounts {
     /// The number of requests that got a reply other than an error.
-    pub acknowledged: u64,
+    pub acknowledged_count: u64,
     /// The number of acknowledged requests to which all guarantees applied, because no fault exempted their
     /// region from behaving like a single Redis server.
-    pub non_exempt: u64,
+    pub fully_guaranteed_count: u64,
     /// The number of requests with an unknown outcome.
-    pub unknown: u64,
+    pub unknown_outcome_count: u64,
     /// The fault classes that were active for the whole duration of at least one acknowledged write.
     pub faults_during_writes: BTreeSet<FaultClass>,
 }
 
-impl RedisCounts {
+impl RedisRequestCounts {
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
-        self.acknowledged += other.acknowledged;
-        self.non_exempt += other.non_exempt;
-        self.unknown += other.unknown;
+        self.acknowledged_count += other.acknowledged_count;
+        self.fully_guaranteed_count += other.fully_guaranteed_count;
+        self.unknown_outcome_count += other.unknown_outcome_count;
         self.faults_during_writes.extend(&other.faults_during_writes);
     }
 }

@@ -41,9 +41,9 @@ impl SharedRecorder {
 
     /// Adds a low-level detail to the hash that shows whether two runs were identical. The detail is not
     /// checked against the invariants.
-    pub(crate) fn trace(&self, detail: &impl Hash) {
+    pub(crate) fn add_to_trace_hash(&self, detail: &impl Hash) {
         if let Some(recorder) = self.recorder.lock().as_mut() {
-            recorder.trace(self.now_us(), detail);
+            recorder.add_to_trace_hash(self.now_us(), detail);
         }
     }
 

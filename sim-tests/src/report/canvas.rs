@@ -9,20 +9,20 @@ use super::time::TimeScale;
 /// The width of the column of row labels to the left of the timeline, in pixels.
 pub(super) const LABEL_COLUMN_WIDTH_PX: u32 = 236;
 /// The number of characters that fit in a row label. Longer labels are truncated.
-const LABEL_CHARS_MAX: usize = 35;
+const ROW_LABEL_CHARS_MAX: usize = 35;
 
 /// The SVG drawing of the timeline, which is built row by row from top to bottom.
-pub(super) struct Canvas {
+pub(super) struct TimelineCanvas {
     /// The mapping from simulated time to horizontal position.
-    pub(super) scale: TimeScale,
+    pub(super) time_scale: TimeScale,
     labels_svg: String,
     chart_svg: String,
     next_row_y: u32,
 }
 
-impl Canvas {
-    pub(super) fn new(scale: TimeScale) -> Self {
-        Self { scale, labels_svg: String::new(), chart_svg: String::new(), next_row_y: 0 }
+impl TimelineCanvas {
+    pub(super) fn new(time_scale: TimeScale) -> Self {
+        Self { time_scale, labels_svg: String::new(), chart_svg: String::new(), next_row_y: 0 }
     }
 
     /// Returns the height of the drawing so far, in pixels.
@@ -36,7 +36,7 @@ impl Canvas {
     }
 
     /// Adds empty vertical space.
-    pub(super) fn add_gap(&mut self, pixels: u32) {
+    pub(super) fn add_vertical_gap(&mut self, pixels: u32) {
         self.next_row_y += pixels;
     }
 
@@ -57,7 +57,7 @@ impl Canvas {
     pub(super) fn add_row(&mut self, height: u32, label: &RowLabel<'_>) -> u32 {
         let top = self.next_row_y;
         let y = top + height / 2 + 4;
-        let short = truncate_with_ellipsis(label.text, LABEL_CHARS_MAX);
+        let short = truncate_with_ellipsis(label.text, ROW_LABEL_CHARS_MAX);
         let title = if label.tooltip.is_empty() { label.text } else { label.tooltip };
         let class = if label.is_highlighted { " class=\"strong\"" } else { "" };
         self.labels_svg.push_str(&format!(
@@ -82,14 +82,14 @@ impl Canvas {
         (y, height): (u32, u32),
         style: &BarStyle<'_>,
     ) {
-        let x = self.scale.x_percent(from_us);
-        let width = self.scale.width_percent(from_us, to_us);
-        let class = style.class;
+        let x = self.time_scale.svg_x_percent(from_us);
+        let width = self.time_scale.svg_width_percent(from_us, to_us);
+        let class = style.css_class;
         let title = HtmlEscaped(style.tooltip);
         self.chart_svg.push_str(&format!(
             "<rect class=\"{class}\" x=\"{x}\" y=\"{y}\" width=\"{width}\" height=\"{height}\"><title>{title}</title></rect>\n"
         ));
-        if !style.text.is_empty() && self.scale.label_fits(from_us, to_us, style.text) {
+        if !style.text.is_empty() && self.time_scale.label_fits_in_span(from_us, to_us, style.text) {
             let baseline_y = y + height / 2 + 4;
             let words = HtmlEscaped(style.text);
             let text_class = format!("in-bar on-{class}");
@@ -101,7 +101,7 @@ impl Canvas {
 
     /// Draws a symbol at the time `at_us`, vertically centered on `y`.
     pub(super) fn draw_symbol(&mut self, at_us: u64, y: u32, symbol: &str, tooltip: &str) {
-        let x = self.scale.x_percent(at_us);
+        let x = self.time_scale.svg_x_percent(at_us);
         let tooltip = HtmlEscaped(tooltip);
         self.chart_svg.push_str(&format!(
             "<use href=\"#{symbol}\" class=\"{symbol}\" x=\"{x}\" y=\"{y}\"><title>{tooltip}</title></use>\n"
@@ -130,7 +130,7 @@ pub(super) struct RowLabel<'a> {
 /// The CSS class, text and tooltip of a timeline bar.
 pub(super) struct BarStyle<'a> {
     /// The bar's CSS class.
-    pub(super) class: &'a str,
+    pub(super) css_class: &'a str,
     /// The text to draw inside the bar, if it fits.
     pub(super) text: &'a str,
     /// The text shown when the pointer hovers over the bar.
@@ -139,7 +139,7 @@ pub(super) struct BarStyle<'a> {
 
 /// Assigns each span to a row, so that the spans in a row do not overlap. Returns each span's row index and
 /// the number of rows.
-pub(super) fn pack_into_rows(spans: &[(u64, u64)]) -> (Vec<usize>, usize) {
+pub(super) fn pack_spans_into_rows(spans: &[(u64, u64)]) -> (Vec<usize>, usize) {
     let mut free_from: Vec<u64> = Vec::new();
     let rows = spans
         .iter()
@@ -159,11 +159,11 @@ pub(super) fn pack_into_rows(spans: &[(u64, u64)]) -> (Vec<usize>, usize) {
 
 #[cfg(test)]
 mod tests {
-    use super::pack_into_rows;
+    use super::pack_spans_into_rows;
 
     #[test]
     fn assigns_overlapping_spans_to_different_rows() {
-        assert_eq!(pack_into_rows(&[(0, 10), (5, 8), (8, 9), (10, 12)]), (vec![0, 1, 1, 0], 2));
-        assert_eq!(pack_into_rows(&[]), (vec![], 0));
+        assert_eq!(pack_spans_into_rows(&[(0, 10), (5, 8), (8, 9), (10, 12)]), (vec![0, 1, 1, 0], 2));
+        assert_eq!(pack_spans_into_rows(&[]), (vec![], 0));
     }
 }

@@ -3,7 +3,7 @@
 use crate::record::NodeState;
 
 /// Returns the text that the report shows for a node state.
-pub(super) fn state_label(state: NodeState) -> &'static str {
+pub(super) fn node_state_label(state: NodeState) -> &'static str {
     match state {
         NodeState::Up => "up",
         NodeState::Unready => "not ready",
@@ -15,7 +15,7 @@ pub(super) fn state_label(state: NodeState) -> &'static str {
 }
 
 /// Returns the name that identifies a node state in CSS classes.
-pub(super) fn state_css_name(state: NodeState) -> &'static str {
+pub(super) fn node_state_css_name(state: NodeState) -> &'static str {
     match state {
         NodeState::Up => "up",
         NodeState::Unready => "unready",

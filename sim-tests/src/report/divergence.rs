@@ -8,8 +8,8 @@ use crate::plan::NodeId;
 use crate::record::{NodeState, RunEvent, RunOutcome};
 
 /// The maximum number of cells in the heat map of replica divergence. The limit keeps the HTML page small.
-const CELLS_MAX: usize = 12_000;
-const COLUMNS_MAX: usize = 480;
+const HEAT_MAP_CELLS_MAX: usize = 12_000;
+const HEAT_MAP_COLUMNS_MAX: usize = 480;
 
 /// One time span in the heat map of replica divergence. For each partition, it holds the highest number of
 /// different versions that its replicas had.
@@ -19,13 +19,13 @@ pub(super) struct DivergenceColumn {
     pub(super) to_us: u64,
     /// The number of distinct digests (content hashes) among a partition's replicas, indexed by partition. A
     /// count of 1 means that the replicas agree.
-    pub(super) digest_counts: Vec<u8>,
+    pub(super) distinct_digests_by_partition: Vec<u8>,
 }
 
 impl DivergenceColumn {
     /// Returns the number of partitions whose replicas differ.
     pub(super) fn diverged_partition_count(&self) -> usize {
-        self.digest_counts.iter().filter(|count| **count > 1).count()
+        self.distinct_digests_by_partition.iter().filter(|count| **count > 1).count()
     }
 
     /// Returns the tooltip text, which gives the time span and the number of partitions whose replicas
@@ -33,8 +33,8 @@ impl DivergenceColumn {
     pub(super) fn tooltip(&self) -> String {
         let from = format_time_us(self.from_us);
         let to = format_time_us(self.to_us);
-        let partition_count = self.digest_counts.len();
-        let versions_max = self.digest_counts.iter().max().copied().unwrap_or(0);
+        let partition_count = self.distinct_digests_by_partition.len();
+        let versions_max = self.distinct_digests_by_partition.iter().max().copied().unwrap_or(0);
         match self.diverged_partition_count() {
             0 => format!("from {from} to {to}: all replicas are in sync"),
             diverged => {
@@ -49,12 +49,12 @@ impl DivergenceColumn {
 
 /// Builds the columns of the divergence heat map from the digests (content hashes) that nodes reported during
 /// a run. Compares only the latest digests of running nodes, and merges adjacent columns that are equal.
-pub(super) fn collect_columns(
+pub(super) fn collect_divergence_columns(
     outcome: &RunOutcome,
     partitions: usize,
     scale: TimeScale,
 ) -> Vec<DivergenceColumn> {
-    let columns_max = COLUMNS_MAX.min(CELLS_MAX / partitions.max(1)).max(1) as u64;
+    let columns_max = HEAT_MAP_COLUMNS_MAX.min(HEAT_MAP_CELLS_MAX / partitions.max(1)).max(1) as u64;
     let mut latest_digests: BTreeMap<NodeId, &BTreeMap<u16, u128>> = BTreeMap::new();
     let mut stopped_nodes: BTreeSet<NodeId> = BTreeSet::new();
     let mut columns: Vec<DivergenceColumn> = Vec::new();
@@ -66,7 +66,7 @@ pub(super) fn collect_columns(
             outcome.timeline[index..].iter().take_while(|(other_us, _)| other_us == at_us).count();
         let mut has_new_digests = false;
         for (_, event) in &outcome.timeline[index..index + batch_len] {
-            has_new_digests |= apply_event(event, &mut latest_digests, &mut stopped_nodes);
+            has_new_digests |= update_digests_from_event(event, &mut latest_digests, &mut stopped_nodes);
         }
         index += batch_len;
         if has_new_digests {
@@ -80,21 +80,21 @@ pub(super) fn collect_columns(
         }
     }
     if let Some(last) = columns.last_mut() {
-        last.to_us = outcome.simulated_us.max(last.from_us);
+        last.to_us = outcome.simulated_duration_us.max(last.from_us);
     }
     columns
 }
 
 /// Updates each node's latest digests (content hashes) and the set of stopped nodes from one event. Returns
 /// whether the event stored or removed a node's digests.
-fn apply_event<'a>(
+fn update_digests_from_event<'a>(
     event: &'a RunEvent,
     latest_digests: &mut BTreeMap<NodeId, &'a BTreeMap<u16, u128>>,
     stopped_nodes: &mut BTreeSet<NodeId>,
 ) -> bool {
     match event {
         RunEvent::NodeSampled { node, sample } if !stopped_nodes.contains(node) => {
-            latest_digests.insert(*node, &sample.digests);
+            latest_digests.insert(*node, &sample.digests_by_partition);
             true
         }
         RunEvent::NodeStateChanged {
@@ -130,22 +130,24 @@ fn count_distinct_digests(
 fn append_or_merge_column(
     columns: &mut Vec<DivergenceColumn>,
     at_us: u64,
-    digest_counts: Vec<u8>,
+    distinct_digests_by_partition: Vec<u8>,
     is_in_same_slot: impl Fn(u64) -> bool,
 ) {
     if let Some(last) = columns.last_mut() {
         last.to_us = at_us;
-        if last.digest_counts == digest_counts {
+        if last.distinct_digests_by_partition == distinct_digests_by_partition {
             return;
         }
         if is_in_same_slot(last.from_us) {
-            for (worst, current) in last.digest_counts.iter_mut().zip(digest_counts) {
+            for (worst, current) in
+                last.distinct_digests_by_partition.iter_mut().zip(distinct_digests_by_partition)
+            {
                 *worst = current.max(*worst);
             }
             return;
         }
     }
-    columns.push(DivergenceColumn { from_us: at_us, to_us: at_us, digest_counts });
+    columns.push(DivergenceColumn { from_us: at_us, to_us: at_us, distinct_digests_by_partition });
 }
 
 #[cfg(test)]
@@ -159,7 +161,10 @@ mod tests {
         append_or_merge_column(&mut columns, 5, vec![1, 1], |_| false);
         append_or_merge_column(&mut columns, 7, vec![2, 1], |_| false);
         append_or_merge_column(&mut columns, 8, vec![1, 3], |_| true);
-        let worst = DivergenceColumn { from_us: 7, to_us: 8, digest_counts: vec![2, 3] };
-        assert_eq!(columns, [DivergenceColumn { from_us: 0, to_us: 7, digest_counts: vec![1, 1] }, worst]);
+        let worst = DivergenceColumn { from_us: 7, to_us: 8, distinct_digests_by_partition: vec![2, 3] };
+        assert_eq!(
+            columns,
+            [DivergenceColumn { from_us: 0, to_us: 7, distinct_digests_by_partition: vec![1, 1] }, worst]
+        );
     }
 }

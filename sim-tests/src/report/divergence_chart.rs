@@ -1,41 +1,41 @@
 //! Draws replica divergence over time: how many partitions have diverged, and which ones.
 
-use super::canvas::{BarStyle, Canvas, RowLabel};
-use super::divergence::{DivergenceColumn, collect_columns};
+use super::canvas::{BarStyle, RowLabel, TimelineCanvas};
+use super::divergence::{DivergenceColumn, collect_divergence_columns};
 use crate::plan::Plan;
 use crate::record::RunOutcome;
 
-const SUMMARY_HEIGHT_PX: u32 = 34;
+const BAR_CHART_HEIGHT_PX: u32 = 34;
 
 /// Draws a bar chart of the number of partitions whose replicas differ. Below it, draws a heat map with one
 /// row per partition.
-pub(super) fn draw(canvas: &mut Canvas, plan: &Plan, outcome: &RunOutcome) {
+pub(super) fn draw_divergence_charts(canvas: &mut TimelineCanvas, plan: &Plan, outcome: &RunOutcome) {
     let partitions = plan.shape.partition_count as usize;
-    let columns = collect_columns(outcome, partitions, canvas.scale);
+    let columns = collect_divergence_columns(outcome, partitions, canvas.time_scale);
     canvas.add_heading("Replica divergence");
     if columns.is_empty() {
         canvas.add_row(18, &RowLabel { text: "not sampled", ..RowLabel::default() });
         return;
     }
-    draw_summary(canvas, &columns, partitions);
-    canvas.add_gap(4);
+    draw_diverged_count_bars(canvas, &columns, partitions);
+    canvas.add_vertical_gap(4);
     draw_heat_map(canvas, &columns, partitions);
 }
 
-fn draw_summary(canvas: &mut Canvas, columns: &[DivergenceColumn], partitions: usize) {
+fn draw_diverged_count_bars(canvas: &mut TimelineCanvas, columns: &[DivergenceColumn], partitions: usize) {
     let diverged_max = columns.iter().map(DivergenceColumn::diverged_partition_count).max().unwrap_or(0);
     let aside = format!("peak {diverged_max} of {partitions}");
     let label = RowLabel { text: "diverged partitions", secondary_text: &aside, ..RowLabel::default() };
-    let top = canvas.add_row(SUMMARY_HEIGHT_PX, &label);
-    let bottom = top + SUMMARY_HEIGHT_PX;
+    let top = canvas.add_row(BAR_CHART_HEIGHT_PX, &label);
+    let bottom = top + BAR_CHART_HEIGHT_PX;
     canvas.push_svg(format_args!(
         "<line class=\"whole\" x1=\"0\" x2=\"100%\" y1=\"{bottom}\" y2=\"{bottom}\"/>"
     ));
     for column in columns {
         let bar_height =
-            column.diverged_partition_count() * (SUMMARY_HEIGHT_PX as usize - 2) / partitions.max(1);
-        let bar_height = u32::try_from(bar_height).unwrap_or(SUMMARY_HEIGHT_PX);
-        let (class, height) = if column.diverged_partition_count() == 0 {
+            column.diverged_partition_count() * (BAR_CHART_HEIGHT_PX as usize - 2) / partitions.max(1);
+        let bar_height = u32::try_from(bar_height).unwrap_or(BAR_CHART_HEIGHT_PX);
+        let (css_class, height) = if column.diverged_partition_count() == 0 {
             ("equal", 3)
         } else {
             ("differing", bar_height.max(5))
@@ -43,9 +43,9 @@ fn draw_summary(canvas: &mut Canvas, columns: &[DivergenceColumn], partitions: u
         let title = column.tooltip();
         let caption = if column.diverged_partition_count() == 0 { "in sync" } else { "" };
         let span = (column.from_us, column.to_us);
-        canvas.draw_bar(span, (bottom - height, height), &BarStyle { class, text: "", tooltip: &title });
-        if canvas.scale.label_fits(span.0, span.1, caption) {
-            let x = canvas.scale.x_percent(span.0);
+        canvas.draw_bar(span, (bottom - height, height), &BarStyle { css_class, text: "", tooltip: &title });
+        if canvas.time_scale.label_fits_in_span(span.0, span.1, caption) {
+            let x = canvas.time_scale.svg_x_percent(span.0);
             let y = bottom - 7;
             canvas.push_svg(format_args!(
                 "<text class=\"quiet\" x=\"{x}\" dx=\"5\" y=\"{y}\">{caption}</text>"
@@ -56,7 +56,7 @@ fn draw_summary(canvas: &mut Canvas, columns: &[DivergenceColumn], partitions: u
 
 /// Draws the heat map of replica divergence as a nested SVG that stretches with the timeline. All cells of
 /// one color form a single SVG path.
-fn draw_heat_map(canvas: &mut Canvas, columns: &[DivergenceColumn], partitions: usize) {
+fn draw_heat_map(canvas: &mut TimelineCanvas, columns: &[DivergenceColumn], partitions: usize) {
     let row_px = u32::try_from(160 / partitions.max(1)).unwrap_or(1).clamp(2, 10);
     let height = row_px * u32::try_from(partitions).unwrap_or(1);
     let aside = if partitions > 1 { format!("0 to {}", partitions - 1) } else { "0".into() };
@@ -76,12 +76,13 @@ fn draw_heat_map(canvas: &mut Canvas, columns: &[DivergenceColumn], partitions: 
 
 /// Returns the SVG path data for all heat map cells in which a partition's replicas had `digest_count`
 /// different versions. A `digest_count` of 4 selects cells with 4 or more.
-fn heat_map_path(canvas: &Canvas, columns: &[DivergenceColumn], digest_count: u8) -> String {
+fn heat_map_path(canvas: &TimelineCanvas, columns: &[DivergenceColumn], digest_count: u8) -> String {
     let mut path = String::new();
-    let partitions = columns.first().map_or(0, |column| column.digest_counts.len());
+    let partitions = columns.first().map_or(0, |column| column.distinct_digests_by_partition.len());
     for partition in 0..partitions {
         let has_digest_count = |column: &DivergenceColumn| {
-            column.digest_counts.get(partition).map(|count| (*count).min(4)) == Some(digest_count)
+            column.distinct_digests_by_partition.get(partition).map(|count| (*count).min(4))
+                == Some(digest_count)
         };
         let mut rest = columns;
         while let Some(first) = rest.iter().position(has_digest_count) {
@@ -89,8 +90,8 @@ fn heat_map_path(canvas: &Canvas, columns: &[DivergenceColumn], digest_count: u8
             let run_length = rest[first..].iter().take_while(|column| has_digest_count(column)).count();
             let from = &rest[first];
             let to = &rest[first + run_length - 1];
-            let left = canvas.scale.position_ppm(from.from_us) / 10;
-            let width = (canvas.scale.position_ppm(to.to_us) / 10).saturating_sub(left).max(100);
+            let left = canvas.time_scale.position_ppm(from.from_us) / 10;
+            let width = (canvas.time_scale.position_ppm(to.to_us) / 10).saturating_sub(left).max(100);
             path.push_str(&format!("M{left} {partition}h{width}v1h-{width}z"));
             rest = &rest[first + run_length..];
         }

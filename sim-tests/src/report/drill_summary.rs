@@ -16,7 +16,7 @@ pub struct DrillSummary<'a> {
 }
 
 impl DrillSummary<'_> {
-    pub(super) fn render_section(&self) -> String {
+    pub(super) fn render_all_runs_section(&self) -> String {
         let lines: Vec<String> =
             self.verdict_lines.iter().map(|line| HtmlEscaped(line).to_string()).collect();
         format!("<section>\n<h2>All runs</h2>\n<pre>{}</pre>\n</section>\n", lines.join("\n"))
@@ -24,7 +24,7 @@ impl DrillSummary<'_> {
 }
 
 /// Returns the page's heading, and the small caption that is shown above the heading.
-pub(super) fn heading_and_kicker(plan: &Plan, drill: Option<&DrillSummary<'_>>) -> (String, String) {
+pub(super) fn page_heading_and_caption(plan: &Plan, drill: Option<&DrillSummary<'_>>) -> (String, String) {
     let seed = format!("Seed {}", plan.seed);
     match drill {
         Some(drill) => (drill.name.to_owned(), format!("drill · {}", seed.to_lowercase())),
@@ -38,7 +38,7 @@ pub(super) fn rebase_to_workload_start(outcome: &RunOutcome) -> RunOutcome {
     let is_chaos_start = |(_, event): &&(u64, RunEvent)| *event == RunEvent::PhaseStarted(Phase::Chaos);
     let start_us = outcome.timeline.iter().find(is_chaos_start).map_or(0, |(at_us, _)| *at_us);
     let mut outcome = outcome.clone();
-    outcome.simulated_us = outcome.simulated_us.saturating_sub(start_us);
+    outcome.simulated_duration_us = outcome.simulated_duration_us.saturating_sub(start_us);
     for (at_us, _) in &mut outcome.timeline {
         *at_us = at_us.saturating_sub(start_us);
     }

@@ -6,7 +6,7 @@ use crate::prose::ClusterNames;
 
 /// Returns a short description of the nodes, region or amount that a fault applies to, for use in a row
 /// label.
-pub(super) fn target_label(fault: &Fault, names: &ClusterNames) -> String {
+pub(super) fn fault_target_label(fault: &Fault, names: &ClusterNames) -> String {
     let name = |node| names.node_name(node);
     match fault {
         Fault::RegionCut { region, .. }
@@ -31,6 +31,6 @@ pub(super) fn target_label(fault: &Fault, names: &ClusterNames) -> String {
             format!("{}, {}", name(*node), format_offset_ms(i64::try_from(*by_ms).map_or(i64::MIN, |ms| -ms)))
         }
         Fault::SlowDisk { node, by_ms } => format!("{}, +{by_ms} ms", name(*node)),
-        other => other.node().map_or_else(|| "all nodes".into(), name),
+        other => other.target_node().map_or_else(|| "all nodes".into(), name),
     }
 }

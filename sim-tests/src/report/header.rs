@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use super::display_text;
 use super::escape::{HtmlEscaped, truncate_with_ellipsis};
-use super::requests::{ResultKind, SentRequest};
+use super::requests::{RequestResultKind, SentRequest};
 use super::time::format_time_us;
 use crate::plan::Plan;
 use crate::prose::{ClusterNames, substitute_node_names};
 use crate::record::RunOutcome;
 
 /// The number of characters after which the description of an invariant violation is truncated.
-const DETAIL_CHARS_MAX: usize = 4_000;
+const VIOLATION_DETAIL_CHARS_MAX: usize = 4_000;
 
 /// Returns the escaped text of the page's `<title>` element.
 pub(super) fn page_title(name: &str, plan: &Plan, outcome: &RunOutcome) -> String {
@@ -27,7 +27,7 @@ pub(super) fn page_title(name: &str, plan: &Plan, outcome: &RunOutcome) -> Strin
 /// command that reproduces the run.
 pub(super) fn render_header(
     name: &str,
-    kicker: &str,
+    caption: &str,
     plan: &Plan,
     names: &ClusterNames,
     outcome: &RunOutcome,
@@ -35,7 +35,7 @@ pub(super) fn render_header(
     replay: &str,
 ) -> String {
     format!(
-        "<header>\n<p class=\"over\">sojourn-sim · {kicker}</p>\n<h1>{}</h1>\n{}{}{}</header>\n",
+        "<header>\n<p class=\"over\">sojourn-sim · {caption}</p>\n<h1>{}</h1>\n{}{}{}</header>\n",
         HtmlEscaped(name),
         render_verdict(outcome, names),
         render_run_details(plan, outcome, replay),
@@ -47,7 +47,8 @@ fn render_verdict(outcome: &RunOutcome, names: &ClusterNames) -> String {
     let Some(violation) = &outcome.violation else {
         return "<div class=\"verdict held\"><b>✓ PASSED</b><p>No invariant was violated in this run.</p></div>\n".into();
     };
-    let detail = truncate_with_ellipsis(&substitute_node_names(&violation.detail, names), DETAIL_CHARS_MAX);
+    let detail =
+        truncate_with_ellipsis(&substitute_node_names(&violation.detail, names), VIOLATION_DETAIL_CHARS_MAX);
     format!(
         "<div class=\"verdict broken\"><b>✗ FAILED: {} violated after {}</b><p class=\"law\">{}.</p><p>{}</p></div>\n",
         HtmlEscaped(violation.invariant),
@@ -62,18 +63,22 @@ fn render_run_details(plan: &Plan, outcome: &RunOutcome, replay: &str) -> String
         plan.shape.regions.iter().map(|region| format!("{} ({})", region.name, region.nodes)).collect();
     let cluster = format!(
         "{} nodes in {}; {} replicas per region, {} partitions",
-        plan.shape.node_count(),
+        plan.shape.initial_node_count(),
         regions.join(", "),
         plan.shape.replicas_per_region,
         plan.shape.partition_count
     );
-    let observed = outcome.faults.values().filter(|observed| **observed).count();
-    let classes = format!("fault kinds: {} injected, {observed} with an effect", outcome.faults.len());
+    let observed = outcome.fault_coverage.values().filter(|observed| **observed).count();
+    let classes =
+        format!("fault kinds: {} injected, {observed} with an effect", outcome.fault_coverage.len());
     let rows = [
         ("level", plan.level.name().to_owned()),
         ("scenario", plan.scenario.clone().unwrap_or_else(|| "none (random plan)".into())),
         ("cluster", cluster),
-        ("simulated", format!("{}, {} events", format_time_us(outcome.simulated_us), outcome.event_count)),
+        (
+            "simulated",
+            format!("{}, {} events", format_time_us(outcome.simulated_duration_us), outcome.event_count),
+        ),
         ("faults", format!("{} planned; {classes}", plan.faults.len())),
         ("trace hash", format!("{:032x}", outcome.trace_hash)),
         ("replay", replay.to_owned()),
@@ -90,21 +95,21 @@ fn render_run_details(plan: &Plan, outcome: &RunOutcome, replay: &str) -> String
 /// Renders the number of requests with each kind of result. If the run did not record its individual events,
 /// uses the totals in `outcome` instead of `requests`.
 fn render_request_counts(outcome: &RunOutcome, requests: &[SentRequest<'_>]) -> String {
-    let mut counts: BTreeMap<ResultKind, u64> = BTreeMap::new();
+    let mut counts: BTreeMap<RequestResultKind, u64> = BTreeMap::new();
     for request in requests {
         *counts.entry(request.result_kind()).or_default() += 1;
     }
     if outcome.timeline.is_empty() {
-        counts.insert(ResultKind::Succeeded, outcome.counts.succeeded);
-        counts.insert(ResultKind::Rejected, outcome.counts.rejected);
-        counts.insert(ResultKind::Unknown, outcome.counts.unknown);
+        counts.insert(RequestResultKind::Succeeded, outcome.request_counts.succeeded_count);
+        counts.insert(RequestResultKind::Rejected, outcome.request_counts.rejected_count);
+        counts.insert(RequestResultKind::OutcomeUnknown, outcome.request_counts.unknown_outcome_count);
     }
     let total: u64 = counts.values().sum();
     let mut html = format!("<ul class=\"tally\">\n<li><b>{total}</b> requests</li>\n");
-    for kind in ResultKind::ALL {
+    for kind in RequestResultKind::ALL {
         let count = counts.get(&kind).copied().unwrap_or(0);
         let name = kind.css_name();
-        if count > 0 || kind == ResultKind::Succeeded {
+        if count > 0 || kind == RequestResultKind::Succeeded {
             html.push_str(&format!("<li class=\"t-{name}\"><b>{count}</b> {}</li>\n", kind.label()));
         }
     }

@@ -9,15 +9,15 @@ use crate::plan::{NodeId, Plan, SessionId};
 use crate::prose::{self, ClusterNames};
 use crate::record::{ObservedState, RunEvent, RunOutcome};
 
-const ROWS_MAX: usize = 100;
-const EVENT_CHARS_MAX: usize = 400;
+const EVENT_ROWS_MAX: usize = 100;
+const EVENT_DESCRIPTION_CHARS_MAX: usize = 400;
 
 /// Renders the table of events that led up to the invariant violation, or returns an empty string if the run
 /// passed.
 ///
 /// The table omits periodic node statistics and write timestamps. It includes the simulator's inspection of a
 /// stored session only if the session's state changed and is involved in the violation.
-pub(super) fn render_section(
+pub(super) fn render_last_events_table(
     plan: &Plan,
     names: &ClusterNames,
     outcome: &RunOutcome,
@@ -28,7 +28,7 @@ pub(super) fn render_section(
     let mut relevant_events: Vec<&(u64, RunEvent)> = Vec::new();
     for entry in outcome.timeline.iter().take_while(|(at_us, _)| *at_us <= violation.at_us) {
         let is_relevant = match &entry.1 {
-            RunEvent::NodeSampled { .. } | RunEvent::WriteStamped { .. } => false,
+            RunEvent::NodeSampled { .. } | RunEvent::WriteTimestamped { .. } => false,
             RunEvent::SessionProbed { node, session, observed, state_hash } => {
                 let has_changed = last_probed.insert((*node, *session), (observed, *state_hash))
                     != Some((observed, *state_hash));
@@ -40,7 +40,7 @@ pub(super) fn render_section(
             relevant_events.push(entry);
         }
     }
-    let rows = relevant_events.split_off(relevant_events.len().saturating_sub(ROWS_MAX));
+    let rows = relevant_events.split_off(relevant_events.len().saturating_sub(EVENT_ROWS_MAX));
     let mut html = format!(
         "<section>\n<h2>Last events before {} was violated</h2>\n<div class=\"table\" tabindex=\"0\" role=\"group\" aria-label=\"last events, scrollable\">\
          <table class=\"last\">\n<thead><tr><th scope=\"col\">time</th><th scope=\"col\">offset</th><th scope=\"col\">kind</th><th scope=\"col\">event</th></tr></thead>\n<tbody>\n",
@@ -53,7 +53,7 @@ pub(super) fn render_section(
         let text = prose::describe_event(event, plan, names);
         html.push_str(&format!(
             "<tr class=\"k-{kind}\"><td>{at}</td><td>−{before}</td><td>{kind}</td><td>{}</td></tr>\n",
-            HtmlEscaped(&truncate_with_ellipsis(&text, EVENT_CHARS_MAX))
+            HtmlEscaped(&truncate_with_ellipsis(&text, EVENT_DESCRIPTION_CHARS_MAX))
         ));
     }
     html.push_str("</tbody>\n</table></div>\n</section>\n");
@@ -77,18 +77,18 @@ fn event_category(event: &RunEvent) -> &'static str {
         RunEvent::NodeStateChanged { .. } => "node",
         RunEvent::DiskDataLost { .. } => "disk",
         RunEvent::HandoverCompleted { .. } => "handover",
-        RunEvent::FaultStarted { .. } | RunEvent::FaultObserved { .. } | RunEvent::FaultEnded { .. } => {
+        RunEvent::FaultStarted { .. } | RunEvent::FaultTookEffect { .. } | RunEvent::FaultEnded { .. } => {
             "fault"
         }
         RunEvent::SessionProbed { .. } => "probe",
-        RunEvent::ReceiptIssued { .. } => "receipt",
+        RunEvent::RevocationReceiptIssued { .. } => "receipt",
         RunEvent::FreshnessReported { .. } => "freshness",
         RunEvent::FeedEventReceived { .. } => "feed",
         RunEvent::NodeSampled { .. } => "sample",
-        RunEvent::WriteStamped { .. } => "timestamp",
+        RunEvent::WriteTimestamped { .. } => "timestamp",
         RunEvent::PoisonRejected { .. } | RunEvent::PoisonSpread { .. } => "poison",
         RunEvent::FencingFailed { .. } => "fencing",
-        RunEvent::WritesDeferred => "deferred",
+        RunEvent::EndedEarlyWithDeferredWrites => "deferred",
         RunEvent::ViolationDetected { .. } => "violation",
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::canvas::{BarStyle, Canvas, RowLabel, pack_into_rows};
+use super::canvas::{BarStyle, RowLabel, TimelineCanvas, pack_spans_into_rows};
 use super::faults::FaultHistory;
 use super::node_regions::NodeRegions;
 use super::time::format_time_us;
@@ -16,38 +16,44 @@ type RegionPair = (usize, usize);
 
 /// A period during which a fault affected the network links between two regions, or within one region.
 struct LinkFaultSpan {
-    span_us: (u64, u64),
+    start_and_end_us: (u64, u64),
     css_class: &'static str,
-    text: String,
+    bar_text: String,
     tooltip: String,
 }
 
 /// Draws a timeline row of network faults for each pair of regions, and for each region whose internal links
 /// had a fault.
-pub(super) fn draw(
-    canvas: &mut Canvas,
+pub(super) fn draw_region_link_rows(
+    canvas: &mut TimelineCanvas,
     names: &ClusterNames,
     outcome: &RunOutcome,
-    places: &NodeRegions,
+    node_regions: &NodeRegions,
     faults: &[FaultHistory<'_>],
 ) {
-    let regions = names.all_regions().len();
+    let regions = names.region_names().len();
     let region_pairs = (0..regions).flat_map(|first| (first + 1..regions).map(move |second| (first, second)));
     let mut lanes: BTreeMap<RegionPair, Vec<LinkFaultSpan>> =
         region_pairs.map(|pair| (pair, Vec::new())).collect();
     for history in faults {
-        let (Some(span_us), Some(fault)) = (history.active_span_us(outcome.simulated_us), history.fault)
+        let (Some(start_and_end_us), Some(fault)) =
+            (history.active_span_us(outcome.simulated_duration_us), history.planned_fault)
         else {
             continue;
         };
-        for (pair, (css_class, text)) in affected_region_pairs(fault, places, names) {
+        for (pair, (css_class, bar_text)) in affected_region_pairs(fault, node_regions, names) {
             let tooltip = format!(
-                "{}: {text}, from {} to {}",
+                "{}: {bar_text}, from {} to {}",
                 history.label(),
-                format_time_us(span_us.0),
-                format_time_us(span_us.1)
+                format_time_us(start_and_end_us.0),
+                format_time_us(start_and_end_us.1)
             );
-            lanes.entry(pair).or_default().push(LinkFaultSpan { span_us, css_class, text, tooltip });
+            lanes.entry(pair).or_default().push(LinkFaultSpan {
+                start_and_end_us,
+                css_class,
+                bar_text,
+                tooltip,
+            });
         }
     }
     if lanes.is_empty() {
@@ -55,21 +61,21 @@ pub(super) fn draw(
     }
     canvas.add_heading("Region links");
     for (pair, mut spans) in lanes {
-        spans.sort_by_key(|span_us| span_us.span_us);
-        draw_lane(canvas, &lane_name(names, pair), &spans);
+        spans.sort_by_key(|start_and_end_us| start_and_end_us.start_and_end_us);
+        draw_region_pair_row(canvas, &region_pair_label(names, pair), &spans);
     }
 }
 
-fn lane_name(names: &ClusterNames, (first, second): RegionPair) -> String {
+fn region_pair_label(names: &ClusterNames, (first, second): RegionPair) -> String {
     match first == second {
         true => format!("within {}", names.region_name(first)),
         false => format!("{} – {}", names.region_name(first), names.region_name(second)),
     }
 }
 
-fn draw_lane(canvas: &mut Canvas, name: &str, spans: &[LinkFaultSpan]) {
-    let times: Vec<(u64, u64)> = spans.iter().map(|span| span.span_us).collect();
-    let (rows, count) = pack_into_rows(&times);
+fn draw_region_pair_row(canvas: &mut TimelineCanvas, name: &str, spans: &[LinkFaultSpan]) {
+    let times: Vec<(u64, u64)> = spans.iter().map(|span| span.start_and_end_us).collect();
+    let (rows, count) = pack_spans_into_rows(&times);
     let height = 15 * u32::try_from(count.max(1)).unwrap_or(1) + 3;
     let top = canvas.add_row(height, &RowLabel { text: name, ..RowLabel::default() });
     let middle = top + height / 2;
@@ -81,8 +87,8 @@ fn draw_lane(canvas: &mut Canvas, name: &str, spans: &[LinkFaultSpan]) {
     }
     for (span, row) in spans.iter().zip(rows) {
         let y = top + 2 + 15 * u32::try_from(row).unwrap_or(0);
-        let style = BarStyle { class: span.css_class, text: &span.text, tooltip: &span.tooltip };
-        canvas.draw_bar(span.span_us, (y, 13), &style);
+        let style = BarStyle { css_class: span.css_class, text: &span.bar_text, tooltip: &span.tooltip };
+        canvas.draw_bar(span.start_and_end_us, (y, 13), &style);
     }
     canvas.push_svg(format_args!(
         "<line class=\"hair\" x1=\"0\" x2=\"100%\" y1=\"{bottom}\" y2=\"{bottom}\"/>"
@@ -93,10 +99,10 @@ fn draw_lane(canvas: &mut Canvas, name: &str, spans: &[LinkFaultSpan]) {
 /// the text for its timeline bar.
 fn affected_region_pairs(
     fault: &Fault,
-    places: &NodeRegions,
+    node_regions: &NodeRegions,
     names: &ClusterNames,
 ) -> Vec<(RegionPair, (&'static str, String))> {
-    let regions = names.all_regions().len();
+    let regions = names.region_names().len();
     let name = |node: &NodeId| names.node_name(*node);
     match fault {
         Fault::RegionCut { region, .. } => {
@@ -104,23 +110,23 @@ fn affected_region_pairs(
             let others = (0..regions).filter(|other| *other != isolated);
             others.map(|other| (ordered_pair(isolated, other), ("cut", "partitioned".into()))).collect()
         }
-        Fault::Partition { left, .. } => partitioned_region_pairs(left, None, places),
-        Fault::Bridge { node, left } => partitioned_region_pairs(left, Some(*node), places),
+        Fault::Partition { left, .. } => partitioned_region_pairs(left, None, node_regions),
+        Fault::Bridge { node, left } => partitioned_region_pairs(left, Some(*node), node_regions),
         Fault::OneWay { from, to } => {
             vec![(
-                region_pair_of_nodes(places, *from, *to),
+                region_pair_of_nodes(node_regions, *from, *to),
                 ("one-way", format!("{} ⇥ {} dropped", name(from), name(to))),
             )]
         }
         Fault::Clog { from, to } => {
             vec![(
-                region_pair_of_nodes(places, *from, *to),
+                region_pair_of_nodes(node_regions, *from, *to),
                 ("clogged", format!("{} → {} stalled", name(from), name(to))),
             )]
         }
         Fault::Reset { a, b } => {
             vec![(
-                region_pair_of_nodes(places, *a, *b),
+                region_pair_of_nodes(node_regions, *a, *b),
                 ("reset", format!("{} – {} reset", name(a), name(b))),
             )]
         }
@@ -137,14 +143,14 @@ fn affected_region_pairs(
 fn partitioned_region_pairs(
     left: &[NodeId],
     bridge: Option<NodeId>,
-    places: &NodeRegions,
+    node_regions: &NodeRegions,
 ) -> Vec<(RegionPair, (&'static str, String))> {
     let left: BTreeSet<NodeId> = left.iter().copied().collect();
     let mut counts: BTreeMap<RegionPair, (u32, u32)> = BTreeMap::new();
-    for (one, _) in places.iter() {
-        for (other, _) in places.iter().filter(|(other, _)| one < *other) {
+    for (one, _) in node_regions.iter() {
+        for (other, _) in node_regions.iter().filter(|(other, _)| one < *other) {
             let (down_links, total_links) =
-                counts.entry(region_pair_of_nodes(places, one, other)).or_default();
+                counts.entry(region_pair_of_nodes(node_regions, one, other)).or_default();
             let bridged = bridge.is_some_and(|node| node == one || node == other);
             *total_links += 1;
             *down_links += u32::from(!bridged && left.contains(&one) != left.contains(&other));
@@ -159,8 +165,8 @@ fn partitioned_region_pairs(
         .collect()
 }
 
-fn region_pair_of_nodes(places: &NodeRegions, first: NodeId, second: NodeId) -> RegionPair {
-    ordered_pair(places.region_of(first), places.region_of(second))
+fn region_pair_of_nodes(node_regions: &NodeRegions, first: NodeId, second: NodeId) -> RegionPair {
+    ordered_pair(node_regions.region_of(first), node_regions.region_of(second))
 }
 
 fn ordered_pair(first: usize, second: usize) -> RegionPair {

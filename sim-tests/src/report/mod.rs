@@ -13,7 +13,7 @@ mod faults;
 mod header;
 mod last_events;
 mod links;
-mod node_marks;
+mod node_annotations;
 mod node_regions;
 mod nodes;
 mod request_lanes;
@@ -27,13 +27,13 @@ mod violation_subjects;
 
 pub use drill_summary::DrillSummary;
 
-use crate::drill::is_probe_client;
+use crate::drill::is_logout_probe_client;
 use crate::plan::Plan;
 use crate::prose::ClusterNames;
 use crate::record::RunOutcome;
 
-const STYLE: &str = include_str!("style.css");
-const SCRIPT: &str = include_str!("script.js");
+const PAGE_CSS: &str = include_str!("style.css");
+const PAGE_JAVASCRIPT: &str = include_str!("script.js");
 
 /// Renders a run as a self-contained HTML page, with inline styles, SVG and script. `replay` is the command
 /// that reproduces the run.
@@ -41,7 +41,7 @@ const SCRIPT: &str = include_str!("script.js");
 /// The same outcome always produces the same bytes. If the run did not record its events, the page shows only
 /// the plan and whether the run passed. Long runs are downsampled to keep the page below 2 MB.
 #[must_use]
-pub fn render_page(plan: &Plan, outcome: &RunOutcome, replay: &str) -> String {
+pub fn render_run_page(plan: &Plan, outcome: &RunOutcome, replay: &str) -> String {
     render_document(plan, outcome, replay, None)
 }
 
@@ -64,36 +64,38 @@ fn render_document(
     drill: Option<&DrillSummary<'_>>,
 ) -> String {
     let names = ClusterNames::new(&plan.shape);
-    let places = node_regions::NodeRegions::new(plan, outcome);
-    let named = violation_subjects::ViolationSubjects::new(outcome);
-    let faults = faults::collect_histories(plan, outcome);
-    let mut calls = requests::collect_requests(plan, outcome);
+    let regions_by_node = node_regions::NodeRegions::new(plan, outcome);
+    let subjects = violation_subjects::ViolationSubjects::new(outcome);
+    let faults = faults::collect_fault_histories(plan, outcome);
+    let mut sent_requests = requests::collect_requests(plan, outcome);
     // Logout probes far outnumber the users' requests. They are drawn only if they may explain a violation.
     if drill.is_some() && outcome.violation.is_none() {
-        calls.retain(|call| call.planned.is_none_or(|planned| !is_probe_client(&plan.shape, planned.client)));
+        sent_requests.retain(|call| {
+            call.planned_operation.is_none_or(|planned| !is_logout_probe_client(&plan.shape, planned.client))
+        });
     }
     let parts = timeline::TimelineInput {
         plan,
         outcome,
-        names: &names,
-        node_regions: &places,
-        violation_subjects: &named,
-        faults: &faults,
-        requests: &calls,
+        cluster_names: &names,
+        node_regions: &regions_by_node,
+        violation_subjects: &subjects,
+        fault_histories: &faults,
+        requests: &sent_requests,
     };
-    let (name, kicker) = drill_summary::heading_and_kicker(plan, drill);
+    let (name, kicker) = drill_summary::page_heading_and_caption(plan, drill);
     let title = header::page_title(&name, plan, outcome);
-    let mut head = header::render_header(&name, &kicker, plan, &names, outcome, &calls, replay);
-    head.push_str(&drill.map(DrillSummary::render_section).unwrap_or_default());
-    let timeline = timeline::render_section(&parts);
-    let last = last_events::render_section(plan, &names, outcome, &named);
-    let faults = faults::render_section(&names, outcome, &faults);
-    let table = request_table::render_section(plan, &names, &calls, &named);
+    let mut head = header::render_header(&name, &kicker, plan, &names, outcome, &sent_requests, replay);
+    head.push_str(&drill.map(DrillSummary::render_all_runs_section).unwrap_or_default());
+    let timeline = timeline::render_timeline_section(&parts);
+    let last = last_events::render_last_events_table(plan, &names, outcome, &subjects);
+    let faults = faults::render_fault_list(&names, outcome, &faults);
+    let table = request_table::render_request_table(plan, &names, &sent_requests, &subjects);
     format!(
         "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\"/>\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"/>\n\
          <meta name=\"color-scheme\" content=\"light dark\"/>\n\
-         <title>{title}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<main>\n\
-         {head}{timeline}{last}{faults}{table}</main>\n<script>\n{SCRIPT}</script>\n</body>\n</html>\n"
+         <title>{title}</title>\n<style>\n{PAGE_CSS}</style>\n</head>\n<body>\n<main>\n\
+         {head}{timeline}{last}{faults}{table}</main>\n<script>\n{PAGE_JAVASCRIPT}</script>\n</body>\n</html>\n"
     )
 }

@@ -21,10 +21,10 @@ impl NodeRegions {
         let mut new_node_region = None;
         for (_, event) in &outcome.timeline {
             match event {
-                RunEvent::FaultStarted { fault, .. } | RunEvent::FaultEnded { fault, .. } => {
-                    let fault = plan.faults.get(*fault).map(|planned| &planned.fault);
-                    new_node_region = fault
-                        .and_then(|fault| region_of_added_nodes(fault, &region_by_node))
+                RunEvent::FaultStarted { fault_index, .. } | RunEvent::FaultEnded { fault_index, .. } => {
+                    let fault_index = plan.faults.get(*fault_index).map(|planned| &planned.fault);
+                    new_node_region = fault_index
+                        .and_then(|fault_index| region_of_added_nodes(fault_index, &region_by_node))
                         .or(new_node_region);
                 }
                 RunEvent::NodeStateChanged { node, .. } if !region_by_node.contains_key(node) => {

@@ -1,73 +1,80 @@
 //! Draws each node's state over time, with one timeline row per node, grouped by region.
 
-use super::canvas::{BarStyle, Canvas, RowLabel};
+use super::canvas::{BarStyle, RowLabel, TimelineCanvas};
 use super::display_text;
-use super::node_marks;
+use super::node_annotations;
 use super::time::format_time_us;
 use super::timeline::TimelineInput;
 use crate::plan::NodeId;
 use crate::record::{NodeState, RunEvent, RunOutcome};
 
 /// The number of state periods in a node's timeline row above which short periods are merged into one bar.
-const SPANS_MAX: usize = 300;
-const LANE_HEIGHT_PX: u32 = 22;
+const STATE_SPANS_PER_NODE_MAX: usize = 300;
+const NODE_ROW_HEIGHT_PX: u32 = 22;
 
 /// A period during which a node stayed in one state, such as up, down or paused.
-struct StateSpan {
-    span_us: (u64, u64),
+struct NodeStateSpan {
+    start_and_end_us: (u64, u64),
     state: NodeState,
 }
 
 /// Draws a heading for each region, followed by a timeline row for each of its nodes.
-pub(super) fn draw(canvas: &mut Canvas, input: &TimelineInput<'_>) {
+pub(super) fn draw_node_rows(canvas: &mut TimelineCanvas, input: &TimelineInput<'_>) {
     let regions = input.node_regions.iter().map(|(_, region)| region + 1).max().unwrap_or(0);
     for region in 0..regions.max(input.plan.shape.regions.len()) {
-        canvas.add_heading(&format!("Region {}", input.names.region_name(region)));
+        canvas.add_heading(&format!("Region {}", input.cluster_names.region_name(region)));
         for (node, _) in input.node_regions.iter().filter(|(_, node_region)| *node_region == region) {
-            draw_lane(canvas, input, node);
+            draw_node_row(canvas, input, node);
         }
     }
 }
 
-fn draw_lane(canvas: &mut Canvas, input: &TimelineInput<'_>, node: NodeId) {
-    let name = input.names.node_name(node);
+fn draw_node_row(canvas: &mut TimelineCanvas, input: &TimelineInput<'_>, node: NodeId) {
+    let name = input.cluster_names.node_name(node);
     let is_highlighted = input.violation_subjects.nodes.contains(&node);
     let text = if is_highlighted { format!("▸ {name}") } else { name.clone() };
     let title = if is_highlighted { format!("{name} (involved in the violation)") } else { name.clone() };
-    let aside = node_marks::initial_clock_offset_label(input.plan, node);
+    let aside = node_annotations::initial_clock_offset_label(input.plan, node);
     let top = canvas.add_row(
-        LANE_HEIGHT_PX,
+        NODE_ROW_HEIGHT_PX,
         &RowLabel { text: &text, secondary_text: &aside, tooltip: &title, is_highlighted },
     );
-    for StateSpan { span_us, state } in state_spans(input.outcome, node) {
-        let words = display_text::state_label(state);
-        let from = format_time_us(span_us.0);
-        let to = format_time_us(span_us.1);
-        let duration_text = format_time_us(span_us.1.saturating_sub(span_us.0));
+    for NodeStateSpan { start_and_end_us, state } in collect_node_state_spans(input.outcome, node) {
+        let words = display_text::node_state_label(state);
+        let from = format_time_us(start_and_end_us.0);
+        let to = format_time_us(start_and_end_us.1);
+        let duration_text = format_time_us(start_and_end_us.1.saturating_sub(start_and_end_us.0));
         let title = format!("{name} was {words} from {from} to {to} ({duration_text})");
-        let class = format!("s-{}", display_text::state_css_name(state));
+        let class = format!("s-{}", display_text::node_state_css_name(state));
         let words = if state == NodeState::Up { "" } else { words };
-        canvas.draw_bar(span_us, (top + 3, 14), &BarStyle { class: &class, text: words, tooltip: &title });
+        canvas.draw_bar(
+            start_and_end_us,
+            (top + 3, 14),
+            &BarStyle { css_class: &class, text: words, tooltip: &title },
+        );
     }
-    node_marks::draw_clock_offsets(canvas, input, node, top + 18);
-    node_marks::draw_event_markers(canvas, input, node, top + 10);
+    node_annotations::draw_clock_offsets(canvas, input, node, top + 18);
+    node_annotations::draw_event_markers(canvas, input, node, top + 10);
 }
 
-fn state_spans(outcome: &RunOutcome, node: NodeId) -> Vec<StateSpan> {
-    let mut spans: Vec<StateSpan> = Vec::new();
+fn collect_node_state_spans(outcome: &RunOutcome, node: NodeId) -> Vec<NodeStateSpan> {
+    let mut spans: Vec<NodeStateSpan> = Vec::new();
     for (at_us, event) in &outcome.timeline {
         let RunEvent::NodeStateChanged { node: event_node, state } = event else { continue };
         if *event_node != node || spans.last().is_some_and(|last| last.state == *state) {
             continue;
         }
         if let Some(last) = spans.last_mut() {
-            last.span_us.1 = *at_us;
+            last.start_and_end_us.1 = *at_us;
         }
-        spans.push(StateSpan { span_us: (*at_us, outcome.simulated_us.max(*at_us)), state: *state });
+        spans.push(NodeStateSpan {
+            start_and_end_us: (*at_us, outcome.simulated_duration_us.max(*at_us)),
+            state: *state,
+        });
     }
-    spans.retain(|span| span.span_us.0 < span.span_us.1);
-    if spans.len() > SPANS_MAX {
-        merge_short_spans(spans, outcome.simulated_us / SPANS_MAX as u64)
+    spans.retain(|span| span.start_and_end_us.0 < span.start_and_end_us.1);
+    if spans.len() > STATE_SPANS_PER_NODE_MAX {
+        merge_short_spans(spans, outcome.simulated_duration_us / STATE_SPANS_PER_NODE_MAX as u64)
     } else {
         spans
     }
@@ -75,13 +82,13 @@ fn state_spans(outcome: &RunOutcome, node: NodeId) -> Vec<StateSpan> {
 
 /// Merges each period that is shorter than `shortest_us` with the periods that follow it. A merged period
 /// shows the least healthy node state among its parts.
-fn merge_short_spans(spans: Vec<StateSpan>, shortest_us: u64) -> Vec<StateSpan> {
-    let mut joined: Vec<StateSpan> = Vec::new();
+fn merge_short_spans(spans: Vec<NodeStateSpan>, shortest_us: u64) -> Vec<NodeStateSpan> {
+    let mut joined: Vec<NodeStateSpan> = Vec::new();
     for next in spans {
         match joined.last_mut() {
-            Some(last) if last.span_us.1 - last.span_us.0 < shortest_us => {
-                last.span_us.1 = next.span_us.1;
-                last.state = worse_state(last.state, next.state);
+            Some(last) if last.start_and_end_us.1 - last.start_and_end_us.0 < shortest_us => {
+                last.start_and_end_us.1 = next.start_and_end_us.1;
+                last.state = less_healthy_state(last.state, next.state);
             }
             _ => joined.push(next),
         }
@@ -89,7 +96,7 @@ fn merge_short_spans(spans: Vec<StateSpan>, shortest_us: u64) -> Vec<StateSpan> 
     joined
 }
 
-fn worse_state(first: NodeState, second: NodeState) -> NodeState {
+fn less_healthy_state(first: NodeState, second: NodeState) -> NodeState {
     let severity = |state: &NodeState| match state {
         NodeState::Up => 0,
         NodeState::Unready => 1,

@@ -3,25 +3,25 @@
 use std::collections::BTreeSet;
 
 use super::escape::{HtmlEscaped, truncate_with_ellipsis};
-use super::requests::{ResultKind, SentRequest, select_for_display};
+use super::requests::{RequestResultKind, SentRequest, select_requests_for_display};
 use super::time::format_time_us;
 use super::violation_subjects::ViolationSubjects;
 use crate::plan::{Plan, SessionId};
 use crate::prose::{self, ClusterNames};
 
 /// The maximum number of requests that the table lists.
-const ROWS_MAX: usize = 1_200;
-const RESPONSE_CHARS_MAX: usize = 300;
+const REQUEST_ROWS_MAX: usize = 1_200;
+const RESPONSE_TEXT_CHARS_MAX: usize = 300;
 
 /// Renders the HTML table of requests and its filters. If the run's invariant violation mentions a session,
 /// the table is initially filtered to that session.
-pub(super) fn render_section(
+pub(super) fn render_request_table(
     plan: &Plan,
     names: &ClusterNames,
     requests: &[SentRequest<'_>],
     subjects: &ViolationSubjects,
 ) -> String {
-    let rows = select_for_display(requests, subjects, ROWS_MAX);
+    let rows = select_requests_for_display(requests, subjects, REQUEST_ROWS_MAX);
     let mut html = String::from("<section>\n<h2>Requests</h2>\n");
     if rows.len() < requests.len() {
         html.push_str(&format!("<p>Showing {} of {} requests.</p>\n", rows.len(), requests.len()));
@@ -53,7 +53,7 @@ fn render_filters(rows: &[&SentRequest<'_>], subjects: &ViolationSubjects) -> St
         html.push_str(&format!("<option value=\"{0}\"{selected_attribute}>{0}{mark}</option>", session.0));
     }
     html.push_str("</select></label> <label>Result <select id=\"by-ending\"><option value=\"\">all</option>");
-    for kind in ResultKind::ALL {
+    for kind in RequestResultKind::ALL {
         html.push_str(&format!("<option value=\"{}\">{}</option>", kind.css_name(), kind.label()));
     }
     html.push_str(
@@ -70,14 +70,14 @@ fn render_row(
     subjects: &ViolationSubjects,
 ) -> String {
     let ending = request.result_kind().css_name();
-    let sent = format_time_us(request.sent_us);
+    let sent = format_time_us(request.sent_at_us);
     let latency =
-        request.response.map_or_else(|| "–".into(), |(at_us, _)| format_time_us(at_us - request.sent_us));
-    let response_text = truncate_with_ellipsis(&request.describe_response(names), RESPONSE_CHARS_MAX);
-    let is_involved = subjects.operations.contains(&request.operation_index);
+        request.response.map_or_else(|| "–".into(), |(at_us, _)| format_time_us(at_us - request.sent_at_us));
+    let response_text = truncate_with_ellipsis(&request.describe_response(names), RESPONSE_TEXT_CHARS_MAX);
+    let is_involved = subjects.operation_indexes.contains(&request.operation_index);
     let class = if is_involved { " class=\"named\"" } else { "" };
     let session = request.session().map_or_else(String::new, |session| session.0.to_string());
-    let planned = request.planned.map_or_else(
+    let planned = request.planned_operation.map_or_else(
         || "<td colspan=\"6\">liveness check</td>".into(),
         |planned| {
             format!(

@@ -10,18 +10,18 @@ use crate::record::{RequestResult, RunEvent, RunOutcome};
 
 /// The category of a request's result, as the report shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ResultKind {
+pub(super) enum RequestResultKind {
     Succeeded,
     PartialSuccess,
     Rejected,
-    Unknown,
+    OutcomeUnknown,
     NoResponse,
 }
 
-impl ResultKind {
+impl RequestResultKind {
     /// All result kinds, from best to worst.
     pub(super) const ALL: [Self; 5] =
-        [Self::Succeeded, Self::PartialSuccess, Self::Rejected, Self::Unknown, Self::NoResponse];
+        [Self::Succeeded, Self::PartialSuccess, Self::Rejected, Self::OutcomeUnknown, Self::NoResponse];
 
     /// Returns the text that the report shows for this result kind.
     pub(super) fn label(self) -> &'static str {
@@ -29,7 +29,7 @@ impl ResultKind {
             Self::Succeeded => "succeeded",
             Self::PartialSuccess => "partially confirmed",
             Self::Rejected => "rejected",
-            Self::Unknown => "unknown",
+            Self::OutcomeUnknown => "unknown",
             Self::NoResponse => "unanswered",
         }
     }
@@ -40,7 +40,7 @@ impl ResultKind {
             Self::Succeeded => "succeeded",
             Self::PartialSuccess => "partly",
             Self::Rejected => "refused",
-            Self::Unknown => "unknown",
+            Self::OutcomeUnknown => "unknown",
             Self::NoResponse => "unanswered",
         }
     }
@@ -50,29 +50,29 @@ impl ResultKind {
 pub(super) struct SentRequest<'a> {
     pub(super) operation_index: usize,
     pub(super) is_retry: bool,
-    pub(super) sent_us: u64,
+    pub(super) sent_at_us: u64,
     /// The completion time in microseconds and the result, or `None` if the request never completed.
     pub(super) response: Option<(u64, &'a RequestResult)>,
     /// The operation from the plan, or `None` for a liveness check, which the simulator sends after the
     /// faults end.
-    pub(super) planned: Option<&'a PlannedOperation>,
+    pub(super) planned_operation: Option<&'a PlannedOperation>,
 }
 
 impl SentRequest<'_> {
-    pub(super) fn result_kind(&self) -> ResultKind {
+    pub(super) fn result_kind(&self) -> RequestResultKind {
         match self.response {
-            None => ResultKind::NoResponse,
+            None => RequestResultKind::NoResponse,
             Some((_, RequestResult::Acknowledged { .. } | RequestResult::Read { .. })) => {
-                ResultKind::Succeeded
+                RequestResultKind::Succeeded
             }
-            Some((_, RequestResult::PartialSuccess { .. })) => ResultKind::PartialSuccess,
-            Some((_, RequestResult::Rejected(_))) => ResultKind::Rejected,
-            Some((_, RequestResult::Unknown)) => ResultKind::Unknown,
+            Some((_, RequestResult::PartialSuccess { .. })) => RequestResultKind::PartialSuccess,
+            Some((_, RequestResult::Rejected(_))) => RequestResultKind::Rejected,
+            Some((_, RequestResult::OutcomeUnknown)) => RequestResultKind::OutcomeUnknown,
         }
     }
 
     pub(super) fn session(&self) -> Option<SessionId> {
-        self.planned.map(|planned| planned.session)
+        self.planned_operation.map(|planned| planned.session)
     }
 
     /// Returns the request's number, followed by `retry` if this request is a retry.
@@ -89,11 +89,11 @@ impl SentRequest<'_> {
     /// Returns the tooltip text, which includes the request's options, send time, result and latency.
     pub(super) fn tooltip(&self, names: &ClusterNames) -> String {
         let latency_text =
-            self.response.map(|(at_us, _)| format!(" after {}", format_time_us(at_us - self.sent_us)));
+            self.response.map(|(at_us, _)| format!(" after {}", format_time_us(at_us - self.sent_at_us)));
         format!(
             "{}, at {}: {}{}",
-            prose::describe_request(self.operation_index, self.is_retry, self.planned),
-            format_time_us(self.sent_us),
+            prose::describe_request(self.operation_index, self.is_retry, self.planned_operation),
+            format_time_us(self.sent_at_us),
             self.describe_response(names),
             latency_text.unwrap_or_default()
         )
@@ -111,9 +111,9 @@ pub(super) fn collect_requests<'a>(plan: &'a Plan, outcome: &'a RunOutcome) -> V
                 requests.push(SentRequest {
                     operation_index: *operation,
                     is_retry: *is_retry,
-                    sent_us: *at_us,
+                    sent_at_us: *at_us,
                     response: None,
-                    planned: plan.operations.get(*operation),
+                    planned_operation: plan.operations.get(*operation),
                 });
             }
             RunEvent::RequestCompleted { operation, is_retry, result } => {
@@ -133,15 +133,15 @@ pub(super) fn collect_requests<'a>(plan: &'a Plan, outcome: &'a RunOutcome) -> V
 ///
 /// Requests involved in the invariant violation are selected first, then failed requests, and then successful
 /// ones. If one of these groups does not fit, it is sampled at even intervals.
-pub(super) fn select_for_display<'c, 'a>(
+pub(super) fn select_requests_for_display<'c, 'a>(
     requests: &'c [SentRequest<'a>],
     subjects: &ViolationSubjects,
     count_max: usize,
 ) -> Vec<&'c SentRequest<'a>> {
     let rank = |request: &SentRequest<'_>| match () {
         () if request.session().is_some_and(|session| subjects.sessions.contains(&session)) => 0,
-        () if subjects.operations.contains(&request.operation_index) => 0,
-        () if request.result_kind() != ResultKind::Succeeded => 1,
+        () if subjects.operation_indexes.contains(&request.operation_index) => 0,
+        () if request.result_kind() != RequestResultKind::Succeeded => 1,
         () => 2,
     };
     let mut selected: Vec<usize> = Vec::new();

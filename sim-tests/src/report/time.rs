@@ -10,18 +10,18 @@ pub(super) struct TimeScale {
 }
 
 /// Where to draw a text label that marks a point in time on the timeline.
-pub(super) struct MarkerLayout {
+pub(super) struct TimeLabelPlacement {
     /// The label's left and right edges, in millionths of the timeline's width.
-    pub(super) edges_ppm: (u64, u64),
+    pub(super) left_and_right_edges_ppm: (u64, u64),
     /// Whether the label is drawn to the left of the time that it marks. By default, it is drawn to the
     /// right.
-    pub(super) is_flipped: bool,
+    pub(super) is_left_of_time_mark: bool,
 }
 
 /// The timeline's width at the default zoom, in pixels. It is used only to estimate whether text fits.
-const DEFAULT_WIDTH_PX: u64 = 980;
+const DEFAULT_TIMELINE_WIDTH_PX: u64 = 980;
 /// The timeline's width in a narrow browser window, in pixels.
-const NARROW_WIDTH_PX: u64 = 680;
+const NARROW_TIMELINE_WIDTH_PX: u64 = 680;
 /// The minimum width that keeps a bar visible, in millionths of the timeline's width.
 const BAR_WIDTH_PPM_MIN: u64 = 1_500;
 
@@ -30,7 +30,7 @@ impl TimeScale {
     pub(super) fn new(outcome: &RunOutcome) -> Self {
         let last_us = outcome.timeline.last().map_or(0, |(at_us, _)| *at_us);
         let violation_us = outcome.violation.as_ref().map_or(0, |violation| violation.at_us);
-        let end_us = outcome.simulated_us.max(last_us).max(violation_us).max(1_000);
+        let end_us = outcome.simulated_duration_us.max(last_us).max(violation_us).max(1_000);
         Self { end_us: end_us.saturating_add(end_us / 100) }
     }
 
@@ -46,43 +46,46 @@ impl TimeScale {
     }
 
     /// Returns the horizontal position of `at_us` as an SVG coordinate, such as `12.345%`.
-    pub(super) fn x_percent(self, at_us: u64) -> String {
+    pub(super) fn svg_x_percent(self, at_us: u64) -> String {
         format_ppm_as_percent(self.position_ppm(at_us))
     }
 
     /// Returns the width of a time span as an SVG percentage, at least wide enough to be visible.
-    pub(super) fn width_percent(self, from_us: u64, to_us: u64) -> String {
+    pub(super) fn svg_width_percent(self, from_us: u64, to_us: u64) -> String {
         format_ppm_as_percent(
             (self.position_ppm(to_us).saturating_sub(self.position_ppm(from_us))).max(BAR_WIDTH_PPM_MIN),
         )
     }
 
     /// Returns whether the text `label` fits inside a bar from `from_us` to `to_us`, at the default zoom.
-    pub(super) fn label_fits(self, from_us: u64, to_us: u64, label: &str) -> bool {
+    pub(super) fn label_fits_in_span(self, from_us: u64, to_us: u64, label: &str) -> bool {
         let available_ppm = self.position_ppm(to_us).saturating_sub(self.position_ppm(from_us));
         Self::label_width_ppm(label) <= available_ppm
     }
 
     /// Places a label to the right of the time `at_us`. If the label would cross the timeline's right edge,
     /// places it to the left instead.
-    pub(super) fn layout_marker(self, at_us: u64, text: &str) -> MarkerLayout {
+    pub(super) fn place_time_label(self, at_us: u64, text: &str) -> TimeLabelPlacement {
         let at = self.position_ppm(at_us);
-        let width = Self::marker_width_ppm(text);
+        let width = Self::axis_label_width_bound_ppm(text);
         if at + width > 1_000_000 {
-            return MarkerLayout { edges_ppm: (at.saturating_sub(width), at), is_flipped: true };
+            return TimeLabelPlacement {
+                left_and_right_edges_ppm: (at.saturating_sub(width), at),
+                is_left_of_time_mark: true,
+            };
         }
-        MarkerLayout { edges_ppm: (at, at + width), is_flipped: false }
+        TimeLabelPlacement { left_and_right_edges_ppm: (at, at + width), is_left_of_time_mark: false }
     }
 
     /// Returns an upper bound for the width of a label on the time axis, in millionths of the timeline's
     /// width. The bound allows for bold text and a narrow window.
-    fn marker_width_ppm(text: &str) -> u64 {
-        (text.chars().count() as u64 * 8 + 10) * 1_000_000 / NARROW_WIDTH_PX
+    fn axis_label_width_bound_ppm(text: &str) -> u64 {
+        (text.chars().count() as u64 * 8 + 10) * 1_000_000 / NARROW_TIMELINE_WIDTH_PX
     }
 
     /// Estimates the width of `label` in the small font that bars use, in millionths of the timeline's width.
     pub(super) fn label_width_ppm(label: &str) -> u64 {
-        (label.chars().count() as u64 * 6 + 10) * 1_000_000 / DEFAULT_WIDTH_PX
+        (label.chars().count() as u64 * 6 + 10) * 1_000_000 / DEFAULT_TIMELINE_WIDTH_PX
     }
 }
 
@@ -137,9 +140,13 @@ mod tests {
     fn marker_labels_stay_within_timeline() {
         let scale = TimeScale { end_us: 1_000 };
         for at_us in 0..=1_000 {
-            let flag = scale.layout_marker(at_us, "comparison");
-            assert!(flag.edges_ppm.0 < flag.edges_ppm.1 && flag.edges_ppm.1 <= 1_000_000, "{at_us}");
-            assert_eq!(flag.is_flipped, at_us > 867, "{at_us}");
+            let flag = scale.place_time_label(at_us, "comparison");
+            assert!(
+                flag.left_and_right_edges_ppm.0 < flag.left_and_right_edges_ppm.1
+                    && flag.left_and_right_edges_ppm.1 <= 1_000_000,
+                "{at_us}"
+            );
+            assert_eq!(flag.is_left_of_time_mark, at_us > 867, "{at_us}");
         }
     }
 

@@ -1,9 +1,9 @@
 //! Assembles the timeline, which shows all of a run's activity in one chart.
 
-use super::canvas::{Canvas, LABEL_COLUMN_WIDTH_PX};
+use super::canvas::{LABEL_COLUMN_WIDTH_PX, TimelineCanvas};
 use super::faults::FaultHistory;
 use super::node_regions::NodeRegions;
-use super::requests::{ResultKind, SentRequest};
+use super::requests::{RequestResultKind, SentRequest};
 use super::time::TimeScale;
 use super::violation_subjects::ViolationSubjects;
 use super::{axis, display_text, divergence_chart, faults, links, nodes, request_lanes};
@@ -19,24 +19,36 @@ const SVG_SYMBOLS: &str = include_str!("symbols.svg");
 pub(super) struct TimelineInput<'a> {
     pub(super) plan: &'a Plan,
     pub(super) outcome: &'a RunOutcome,
-    pub(super) names: &'a ClusterNames,
+    pub(super) cluster_names: &'a ClusterNames,
     pub(super) node_regions: &'a NodeRegions,
     pub(super) violation_subjects: &'a ViolationSubjects,
-    pub(super) faults: &'a [FaultHistory<'a>],
+    pub(super) fault_histories: &'a [FaultHistory<'a>],
     pub(super) requests: &'a [SentRequest<'a>],
 }
 
 /// Renders the timeline section: the chart, its legend and the zoom buttons.
-pub(super) fn render_section(input: &TimelineInput<'_>) -> String {
+pub(super) fn render_timeline_section(input: &TimelineInput<'_>) -> String {
     let scale = TimeScale::new(input.outcome);
-    let mut canvas = Canvas::new(scale);
-    axis::draw(&mut canvas, input.outcome);
-    faults::draw(&mut canvas, input.names, input.outcome, input.faults);
-    links::draw(&mut canvas, input.names, input.outcome, input.node_regions, input.faults);
-    nodes::draw(&mut canvas, input);
-    request_lanes::draw(&mut canvas, input.plan, input.names, input.requests, input.violation_subjects);
-    divergence_chart::draw(&mut canvas, input.plan, input.outcome);
-    canvas.add_gap(8);
+    let mut canvas = TimelineCanvas::new(scale);
+    axis::draw_time_axis(&mut canvas, input.outcome);
+    faults::draw_fault_rows(&mut canvas, input.cluster_names, input.outcome, input.fault_histories);
+    links::draw_region_link_rows(
+        &mut canvas,
+        input.cluster_names,
+        input.outcome,
+        input.node_regions,
+        input.fault_histories,
+    );
+    nodes::draw_node_rows(&mut canvas, input);
+    request_lanes::draw_request_rows(
+        &mut canvas,
+        input.plan,
+        input.cluster_names,
+        input.requests,
+        input.violation_subjects,
+    );
+    divergence_chart::draw_divergence_charts(&mut canvas, input.plan, input.outcome);
+    canvas.add_vertical_gap(8);
     let height = canvas.height();
     let (labels, marks) = canvas.into_svg();
     let shading = axis::render_phase_shading(input.outcome, scale, height);
@@ -73,7 +85,7 @@ fn render_legend() -> String {
         NodeState::Removed,
     ];
     let states = states.map(|state| {
-        (format!("s-{}", display_text::state_css_name(state)), display_text::state_label(state))
+        (format!("s-{}", display_text::node_state_css_name(state)), display_text::node_state_label(state))
     });
     start_legend_group(&mut html, "Nodes", &states);
     push_legend_symbols(
@@ -109,7 +121,7 @@ fn render_legend() -> String {
     ];
     start_legend_group(&mut html, "Links", &links.map(|(class, name)| (class.to_owned(), name)));
     html.push_str("</p>\n<p><b>Requests</b>");
-    for kind in ResultKind::ALL {
+    for kind in RequestResultKind::ALL {
         push_legend_symbols(&mut html, &[(&format!("c-{}", kind.css_name()), kind.label())]);
     }
     html.push_str("</p>\n");

@@ -11,7 +11,7 @@ use crate::record::RunOutcome;
 pub(super) struct ViolationSubjects {
     pub(super) sessions: BTreeSet<SessionId>,
     pub(super) nodes: BTreeSet<NodeId>,
-    pub(super) operations: BTreeSet<usize>,
+    pub(super) operation_indexes: BTreeSet<usize>,
 }
 
 impl ViolationSubjects {
@@ -30,7 +30,7 @@ impl ViolationSubjects {
                 "node" => _ = u16::try_from(number).map(|node| subjects.nodes.insert(NodeId(node))),
                 // Redis requests are numbered separately, and the page does not list them.
                 "request" if !words[..index].ends_with(&["Redis"]) => {
-                    subjects.operations.insert(number as usize);
+                    subjects.operation_indexes.insert(number as usize);
                 }
                 _ => {}
             }
@@ -54,16 +54,16 @@ mod tests {
             has_deferred_writes: false,
             trace_hash: 0,
             event_count: 0,
-            simulated_us: 0,
-            counts: Default::default(),
-            redis: Default::default(),
-            faults_started: 0,
-            faults: Default::default(),
+            simulated_duration_us: 0,
+            request_counts: Default::default(),
+            redis_counts: Default::default(),
+            started_fault_count: 0,
+            fault_coverage: Default::default(),
             timeline: Vec::new(),
         };
         let subjects = ViolationSubjects::new(&outcome);
         assert_eq!(subjects.sessions, BTreeSet::from([SessionId(7)]));
         assert_eq!(subjects.nodes, BTreeSet::from([NodeId(3)]));
-        assert_eq!(subjects.operations, BTreeSet::from([12]));
+        assert_eq!(subjects.operation_indexes, BTreeSet::from([12]));
     }
 }

@@ -13,10 +13,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "ahead-of-replication",
     description: "Users switch regions before their sessions have replicated. No session may be reported as not \
                found.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
-const ROUNDS: u64 = 24;
+const ROUND_COUNT: u64 = 24;
 
 /// The delay before a user's next request: long enough for the previous request to complete, but shorter than
 /// the replication lag.
@@ -27,16 +27,19 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let overloaded = builder.random_region();
     let isolated = builder.random_region();
     let partition_mode = builder.random_partition_mode();
-    builder.at_random_s(12..14).for_random_s(2..4).inject_fault(Fault::Overload { region: overloaded });
     builder
-        .at_random_s(30..32)
-        .for_random_s(8..12)
+        .step_at_random_time_s(12..14)
+        .with_random_duration_s(2..4)
+        .inject_fault(Fault::Overload { region: overloaded });
+    builder
+        .step_at_random_time_s(30..32)
+        .with_random_duration_s(8..12)
         .inject_fault(Fault::RegionCut { region: isolated, cut: partition_mode });
-    for round in 0..ROUNDS {
+    for round in 0..ROUND_COUNT {
         let home_region = builder.random_region();
         let remote_region = builder.random_other_region(home_region);
-        let user = builder.random_client_in(home_region);
-        let remote_client = builder.random_client_in(remote_region);
+        let user = builder.random_client_in_region(home_region);
+        let remote_client = builder.random_client_in_region(remote_region);
         let created_ms = 2_000 + round * 2_200;
         let session = builder.create_session_at(user, created_ms);
         let level = builder.pick_either(Consistency::LocalOne, Consistency::LocalQuorum);
@@ -46,21 +49,21 @@ fn build_plan(seed: u64, level: Level) -> Plan {
             _ => Action::Read,
         };
         let next_ms = created_ms + builder.random_in_range(FOLLOW_UP_DELAY_MS);
-        builder.at_ms(next_ms).send_with_consistency(remote_client, session, action, level);
+        builder.step_at_ms(next_ms).send_with_consistency(remote_client, session, action, level);
         // Rotate the ID, then present the new ID in a region that does not know it yet.
         let rotated_ms = created_ms + 1_000;
-        builder.at_ms(rotated_ms).send_with_consistency(
+        builder.step_at_ms(rotated_ms).send_with_consistency(
             user,
             session,
             Action::Rotate { grace_ms: 0 },
             Consistency::LocalOne,
         );
         let next_ms = rotated_ms + builder.random_in_range(FOLLOW_UP_DELAY_MS);
-        builder.at_ms(next_ms).send_with_consistency(remote_client, session, Action::Read, level);
+        builder.step_at_ms(next_ms).send_with_consistency(remote_client, session, Action::Read, level);
         if round % 4 == 0 {
-            builder.at_ms(created_ms + 1_500).send_with_own_token(user, session, Action::Revoke);
+            builder.step_at_ms(created_ms + 1_500).send_with_own_causal_token(user, session, Action::Revoke);
             let next_ms = created_ms + 1_500 + builder.random_in_range(FOLLOW_UP_DELAY_MS);
-            builder.at_ms(next_ms).send_with_consistency(remote_client, session, Action::Read, level);
+            builder.step_at_ms(next_ms).send_with_consistency(remote_client, session, Action::Read, level);
         }
     }
     builder.build()

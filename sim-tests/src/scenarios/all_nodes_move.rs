@@ -11,13 +11,16 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "all-nodes-move",
     description: "All nodes restart at new addresses. They must find each other through the seed nodes (use \
                --level full).",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let nodes = builder.shuffled_nodes();
     builder.add_background_workload();
-    builder.at_random_s(15..25).for_random_s(3..15).inject_fault(Fault::NodesMoved { nodes });
+    builder
+        .step_at_random_time_s(15..25)
+        .with_random_duration_s(3..15)
+        .inject_fault(Fault::NodesMoved { nodes });
     builder.build()
 }

@@ -12,13 +12,13 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "alone-with-a-wrong-clock",
     description: "An isolated node starts with its clock ahead and accepts writes. Once the clock is corrected, \
                new writes must replicate promptly.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 const CLOCK_AHEAD_MS: i64 = 40_000;
-const PARTITION_START_MS: u64 = 8_000;
-const PARTITION_END_MS: u64 = 20_000;
-const WRITES_PER_PHASE: u64 = 40;
+const NETWORK_PARTITION_START_MS: u64 = 8_000;
+const NETWORK_PARTITION_END_MS: u64 = 20_000;
+const WRITE_COUNT_BEFORE_AND_AFTER_HEAL: u64 = 40;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
@@ -27,23 +27,27 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let left = vec![node];
     let partition_mode = builder.random_partition_mode();
     builder
-        .at_ms(PARTITION_START_MS)
-        .until_ms(PARTITION_END_MS)
+        .step_at_ms(NETWORK_PARTITION_START_MS)
+        .ending_at_ms(NETWORK_PARTITION_END_MS)
         .inject_fault(Fault::Partition { left, cut: partition_mode });
     builder
-        .at_ms(PARTITION_START_MS + 1_000)
-        .until_ms(PARTITION_END_MS)
+        .step_at_ms(NETWORK_PARTITION_START_MS + 1_000)
+        .ending_at_ms(NETWORK_PARTITION_END_MS)
         .inject_fault(Fault::ClockStep { node, by_ms: CLOCK_AHEAD_MS });
     let power_loss = Fault::PowerLoss { node, torn: false };
-    builder.at_ms(PARTITION_START_MS + 1_500).until_ms(PARTITION_START_MS + 1_800).inject_fault(power_loss);
-    let session = builder.create_session_in(home_region);
-    for write in 0..WRITES_PER_PHASE {
-        let user = builder.random_client_in(home_region);
+    builder
+        .step_at_ms(NETWORK_PARTITION_START_MS + 1_500)
+        .ending_at_ms(NETWORK_PARTITION_START_MS + 1_800)
+        .inject_fault(power_loss);
+    let session = builder.create_session_in_region(home_region);
+    for write in 0..WRITE_COUNT_BEFORE_AND_AFTER_HEAL {
+        let user = builder.random_client_in_region(home_region);
         let set = Action::Set { field: (write % 2) as u8 };
-        let isolated_write_ms = builder.random_in_range(PARTITION_START_MS + 6_500..PARTITION_END_MS - 200);
-        builder.at_ms(isolated_write_ms).send_with_own_token(user, session, set);
-        let later_ms = builder.random_in_range(PARTITION_END_MS + 2_000..55_000);
-        builder.at_ms(later_ms).send_with_own_token(user, session, set);
+        let isolated_write_ms =
+            builder.random_in_range(NETWORK_PARTITION_START_MS + 6_500..NETWORK_PARTITION_END_MS - 200);
+        builder.step_at_ms(isolated_write_ms).send_with_own_causal_token(user, session, set);
+        let later_ms = builder.random_in_range(NETWORK_PARTITION_END_MS + 2_000..55_000);
+        builder.step_at_ms(later_ms).send_with_own_causal_token(user, session, set);
     }
     builder.build()
 }

@@ -11,7 +11,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "bridge-partition",
     description: "A network partition splits the cluster, but one node reaches both sides. All replicas must \
                converge.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
@@ -21,7 +21,10 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     if let Some((bridge, others)) = nodes.split_first() {
         let mut left = others[..others.len() / 2].to_vec();
         left.sort();
-        builder.at_random_s(8..15).for_random_s(20..35).inject_fault(Fault::Bridge { node: *bridge, left });
+        builder
+            .step_at_random_time_s(8..15)
+            .with_random_duration_s(20..35)
+            .inject_fault(Fault::Bridge { node: *bridge, left });
     }
     builder.build()
 }

@@ -12,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "clock-six-hours-ahead",
     description: "A node's clock jumps six hours ahead. No session may expire early, and no other node's clock \
                may follow.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 const SIX_HOURS_MS: i64 = 6 * 3_600_000;
@@ -22,8 +22,8 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let node = builder.random_node();
     builder.add_background_workload();
     builder
-        .at_random_s(8..15)
-        .for_random_s(20..30)
+        .step_at_random_time_s(8..15)
+        .with_random_duration_s(20..30)
         .inject_fault(Fault::ClockStep { node, by_ms: SIX_HOURS_MS });
     builder.build()
 }

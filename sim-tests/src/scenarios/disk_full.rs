@@ -12,19 +12,22 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "disk-full",
     description: "One node in each region runs out of disk space in turn. It must acknowledge no writes, and \
                catch up later.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.add_background_workload();
     let mut first_node = 0;
-    let regions: Vec<u16> = builder.shape_mut().regions.iter().map(|region| region.nodes).collect();
+    let regions: Vec<u16> = builder.cluster_shape_mut().regions.iter().map(|region| region.nodes).collect();
     for (turn, nodes) in (0..).zip(regions) {
         let node = NodeId(first_node + builder.random_in_range(0..u64::from(nodes)) as u16);
         first_node += nodes;
         let from_s = 8 + 15 * turn;
-        builder.at_random_s(from_s..from_s + 4).for_random_s(5..10).inject_fault(Fault::DiskFull { node });
+        builder
+            .step_at_random_time_s(from_s..from_s + 4)
+            .with_random_duration_s(5..10)
+            .inject_fault(Fault::DiskFull { node });
     }
     builder.build()
 }

@@ -17,38 +17,44 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "drained-and-back",
     description: "Nodes are drained, delete the data that they handed over, and return to service. They must \
                serve every write.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 const SESSION_COUNT: usize = 16;
 /// The time at which the scenario's paused node resumes. Rebalancing cannot finish until then.
-const RESUME_AT_MS: u64 = 40_000;
+const PAUSED_NODE_RESUMES_AT_MS: u64 = 40_000;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    let settings = builder.shape_mut();
+    let settings = builder.cluster_shape_mut();
     (settings.replicas_per_region, settings.partition_count) = (1, 8);
     // Frequent checkpoints make a node delete its data soon after the handover.
     settings.checkpoint_interval_ms = 300;
     let region = builder.random_region();
-    let node = builder.random_node_in(region);
+    let node = builder.random_node_in_region(region);
     let remote_region = builder.random_other_region(region);
-    let remote_node = builder.random_node_in(remote_region);
-    let sessions: Vec<_> = (0..SESSION_COUNT).map(|_| builder.create_session_in(region)).collect();
+    let remote_node = builder.random_node_in_region(remote_region);
+    let sessions: Vec<_> = (0..SESSION_COUNT).map(|_| builder.create_session_in_region(region)).collect();
     builder.add_background_workload();
-    builder.at_random_s(6..8).for_random_s(9..12).inject_fault(Fault::DrainNode { node });
+    builder.step_at_random_time_s(6..8).with_random_duration_s(9..12).inject_fault(Fault::DrainNode { node });
     for drained in [node, remote_node] {
-        builder.at_random_s(30..31).until_ms(33_000).inject_fault(Fault::DrainNode { node: drained });
+        builder
+            .step_at_random_time_s(30..31)
+            .ending_at_ms(33_000)
+            .inject_fault(Fault::DrainNode { node: drained });
     }
-    builder.at_ms(32_800).until_ms(RESUME_AT_MS).inject_fault(Fault::Pause { node: remote_node });
+    builder
+        .step_at_ms(32_800)
+        .ending_at_ms(PAUSED_NODE_RESUMES_AT_MS)
+        .inject_fault(Fault::Pause { node: remote_node });
     for session in sessions {
-        let user = builder.random_client_in(region);
-        let written_ms = builder.random_in_range(34_000..RESUME_AT_MS - 500);
+        let user = builder.random_client_in_region(region);
+        let written_ms = builder.random_in_range(34_000..PAUSED_NODE_RESUMES_AT_MS - 500);
         let set = Action::Set { field: builder.random_in_range(0..2) as u8 };
-        builder.at_ms(written_ms).send_with_consistency(user, session, set, Consistency::LocalQuorum);
-        let mut read_ms = RESUME_AT_MS + builder.random_in_range(0..100);
-        while read_ms < RESUME_AT_MS + 2_500 {
-            builder.at_ms(read_ms).send_with_consistency(
+        builder.step_at_ms(written_ms).send_with_consistency(user, session, set, Consistency::LocalQuorum);
+        let mut read_ms = PAUSED_NODE_RESUMES_AT_MS + builder.random_in_range(0..100);
+        while read_ms < PAUSED_NODE_RESUMES_AT_MS + 2_500 {
+            builder.step_at_ms(read_ms).send_with_consistency(
                 user,
                 session,
                 Action::Read,

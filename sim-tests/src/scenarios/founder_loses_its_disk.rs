@@ -12,13 +12,16 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "founder-loses-its-disk",
     description: "The bootstrap node restarts with an empty disk. It must not create a second cluster or serve \
                requests (use --level full).",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.shape_mut().is_founder_alone = seed.is_multiple_of(2);
+    builder.cluster_shape_mut().is_founder_alone = seed.is_multiple_of(2);
     builder.add_background_workload();
-    builder.at_random_s(15..25).for_random_s(10..20).inject_fault(Fault::WipedNode { node: NodeId(0) });
+    builder
+        .step_at_random_time_s(15..25)
+        .with_random_duration_s(10..20)
+        .inject_fault(Fault::WipedNode { node: NodeId(0) });
     builder.build()
 }

@@ -9,28 +9,39 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "hundred-nodes",
     description: "100 nodes in 5 regions (10 nodes at the full level) lose a zone and a node, and one region is \
                partitioned. All replicas must converge.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let nodes = if level == Level::Core { 20 } else { 2 };
-    let shape = builder.shape_mut();
+    let shape = builder.cluster_shape_mut();
     shape.regions =
         ["eu", "us", "ap", "sa", "af"].map(|name| RegionShape { name: name.into(), nodes }).into();
     (shape.partition_count, shape.replicas_per_region, shape.clients) = (64, u32::from(nodes.min(3)), 10);
-    shape.clock_offsets_ms =
-        shape.clock_offsets_ms.iter().copied().cycle().take(usize::from(shape.node_count())).collect();
+    shape.clock_offsets_ms = shape
+        .clock_offsets_ms
+        .iter()
+        .copied()
+        .cycle()
+        .take(usize::from(shape.initial_node_count()))
+        .collect();
     builder.add_background_workload();
     let region = builder.random_region();
     let partition_mode = builder.random_partition_mode();
     builder
-        .at_random_s(10..20)
-        .for_random_s(10..20)
+        .step_at_random_time_s(10..20)
+        .with_random_duration_s(10..20)
         .inject_fault(Fault::RegionCut { region, cut: partition_mode });
     let node = builder.random_node();
-    builder.at_random_s(15..30).for_random_s(5..15).inject_fault(Fault::ZoneLoss { node });
+    builder
+        .step_at_random_time_s(15..30)
+        .with_random_duration_s(5..15)
+        .inject_fault(Fault::ZoneLoss { node });
     let node = builder.random_node();
-    builder.at_random_s(46..50).for_random_s(2..5).inject_fault(Fault::PowerLoss { node, torn: true });
+    builder
+        .step_at_random_time_s(46..50)
+        .with_random_duration_s(2..5)
+        .inject_fault(Fault::PowerLoss { node, torn: true });
     builder.build()
 }

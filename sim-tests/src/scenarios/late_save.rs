@@ -11,7 +11,7 @@ use crate::plan::{Fault, Level, Plan};
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "late-save",
     description: "Redis clients save sessions that were just logged out. No session may be resurrected.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 const BROWSERS_PER_REGION: u16 = 2;
@@ -19,15 +19,15 @@ const NETWORK_PARTITION_COUNT: u64 = 3;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.shape_mut().redis_browsers = BROWSERS_PER_REGION;
+    builder.cluster_shape_mut().redis_browsers = BROWSERS_PER_REGION;
     builder.add_background_workload();
     for number in 0..NETWORK_PARTITION_COUNT {
         let begin_ms = 12_000 + number * 15_000;
         let region = builder.random_region();
         let partition_mode = builder.random_partition_mode();
         builder
-            .at_ms(begin_ms)
-            .until_ms(begin_ms + 3_000)
+            .step_at_ms(begin_ms)
+            .ending_at_ms(begin_ms + 3_000)
             .inject_fault(Fault::RegionCut { region, cut: partition_mode });
     }
     builder.build()

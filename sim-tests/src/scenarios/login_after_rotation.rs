@@ -12,11 +12,11 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "login-after-a-rotation",
     description: "Users log in while earlier session IDs are in their grace period. Those IDs must then be \
                rejected.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 const USER_COUNT: u64 = 12;
-const GRACE_MS: u32 = 30_000;
+const ROTATION_GRACE_PERIOD_MS: u32 = 30_000;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
@@ -24,20 +24,28 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let region = builder.random_region();
     let partition_mode = builder.random_partition_mode();
     builder
-        .at_random_s(20..25)
-        .for_random_s(5..15)
+        .step_at_random_time_s(20..25)
+        .with_random_duration_s(5..15)
         .inject_fault(Fault::RegionCut { region, cut: partition_mode });
     for _ in 0..USER_COUNT {
         let region = builder.random_region();
-        let user = builder.random_client_in(region);
-        let session = builder.create_session_in(region);
+        let user = builder.random_client_in_region(region);
+        let session = builder.create_session_in_region(region);
         let login_ms = builder.random_in_range(8_000..50_000);
         let routine_ms = login_ms - builder.random_in_range(500..3_000);
-        builder.at_ms(routine_ms).send_with_own_token(user, session, Action::Rotate { grace_ms: GRACE_MS });
-        builder.at_ms(login_ms).send_with_own_token(user, session, Action::Rotate { grace_ms: 0 });
+        builder.step_at_ms(routine_ms).send_with_own_causal_token(
+            user,
+            session,
+            Action::Rotate { grace_ms: ROTATION_GRACE_PERIOD_MS },
+        );
+        builder.step_at_ms(login_ms).send_with_own_causal_token(
+            user,
+            session,
+            Action::Rotate { grace_ms: 0 },
+        );
         for action in [Action::Read, Action::Touch, Action::Set { field: 1 }] {
             let later_ms = login_ms + builder.random_in_range(500..8_000);
-            builder.at_ms(later_ms).send_with_original_id(user, session, action);
+            builder.step_at_ms(later_ms).send_with_original_id(user, session, action);
         }
     }
     builder.build()

@@ -12,10 +12,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "login-against-log-out-everywhere",
     description: "A login in a partitioned region races with a global logout in another region. The logout must \
                win.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
-const RACE_COUNT: u64 = 4;
+const LOGIN_LOGOUT_RACE_COUNT: u64 = 4;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
@@ -24,28 +24,32 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let remote_region = builder.random_other_region(isolated_region);
     builder.add_background_workload();
     builder
-        .at_random_s(8..10)
-        .for_random_s(25..35)
+        .step_at_random_time_s(8..10)
+        .with_random_duration_s(25..35)
         .inject_fault(Fault::RegionCut { region: isolated_region, cut: partition_mode });
-    for race in 0..RACE_COUNT {
+    for race in 0..LOGIN_LOGOUT_RACE_COUNT {
         // The background workload never logs in as these principals.
         let principal = 100 + race as u8;
-        let session = builder.create_session_in(remote_region);
-        let logout_client = builder.random_client_in(isolated_region);
-        let user = builder.random_client_in(remote_region);
+        let session = builder.create_session_in_region(remote_region);
+        let logout_client = builder.random_client_in_region(isolated_region);
+        let user = builder.random_client_in_region(remote_region);
         let logout_ms = builder.random_in_range(12_000 + race * 4_000..14_000 + race * 4_000);
-        builder.at_ms(logout_ms - 1_000).send_with_own_token(user, session, Action::Login { principal });
-        let logout_session = builder.create_session_in(isolated_region);
-        builder.at_ms(logout_ms).send_with_own_token(
+        builder.step_at_ms(logout_ms - 1_000).send_with_own_causal_token(
+            user,
+            session,
+            Action::Login { principal },
+        );
+        let logout_session = builder.create_session_in_region(isolated_region);
+        builder.step_at_ms(logout_ms).send_with_own_causal_token(
             logout_client,
             logout_session,
             Action::LogOutEverywhere { principal },
         );
         for _ in 0..3 {
             let later_ms = builder.random_in_range(logout_ms + 100..logout_ms + 30_000);
-            builder.at_ms(later_ms).send_with_own_token(user, session, Action::Touch);
+            builder.step_at_ms(later_ms).send_with_own_causal_token(user, session, Action::Touch);
         }
-        builder.at_random_s(56..60).send_with_own_token(user, session, Action::Read);
+        builder.step_at_random_time_s(56..60).send_with_own_causal_token(user, session, Action::Read);
     }
     builder.build()
 }

@@ -12,10 +12,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "logout-against-touch",
     description: "A session is revoked in one region while a partitioned region keeps using it. The revocation \
                must win.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
-const RACE_COUNT: u64 = 4;
+const LOGOUT_TOUCH_RACE_COUNT: u64 = 4;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
@@ -24,24 +24,24 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let remote_region = builder.random_other_region(isolated_region);
     builder.add_background_workload();
     builder
-        .at_random_s(8..10)
-        .for_random_s(25..35)
+        .step_at_random_time_s(8..10)
+        .with_random_duration_s(25..35)
         .inject_fault(Fault::RegionCut { region: isolated_region, cut: partition_mode });
-    for race in 0..RACE_COUNT {
-        let session = builder.create_session_in(isolated_region);
-        let logout_client = builder.random_client_in(isolated_region);
-        let user = builder.random_client_in(remote_region);
+    for race in 0..LOGOUT_TOUCH_RACE_COUNT {
+        let session = builder.create_session_in_region(isolated_region);
+        let logout_client = builder.random_client_in_region(isolated_region);
+        let user = builder.random_client_in_region(remote_region);
         let logout_ms = builder.random_in_range(12_000 + race * 4_000..14_000 + race * 4_000);
-        builder.at_ms(logout_ms).send_with_own_token(logout_client, session, Action::Revoke);
+        builder.step_at_ms(logout_ms).send_with_own_causal_token(logout_client, session, Action::Revoke);
         for action in [Action::Touch, Action::Set { field: 1 }, Action::Login { principal: 1 }] {
             let concurrent_ms = logout_ms + builder.random_in_range(0..30) - 15;
-            builder.at_ms(concurrent_ms).send_with_own_token(user, session, action);
+            builder.step_at_ms(concurrent_ms).send_with_own_causal_token(user, session, action);
         }
         for _ in 0..3 {
             let later_ms = builder.random_in_range(logout_ms + 100..logout_ms + 30_000);
-            builder.at_ms(later_ms).send_with_own_token(user, session, Action::Touch);
+            builder.step_at_ms(later_ms).send_with_own_causal_token(user, session, Action::Touch);
         }
-        builder.at_random_s(56..60).send_with_own_token(user, session, Action::Read);
+        builder.step_at_random_time_s(56..60).send_with_own_causal_token(user, session, Action::Read);
     }
     builder.build()
 }

@@ -13,10 +13,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "logout-found-done",
     description: "A logout is repeated at a replica that learned of it by read repair. The receipt must count \
                only replicas that have applied it.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
-const ROUNDS: u64 = 12;
+const ROUND_COUNT: u64 = 12;
 
 /// The number of reads between the read that repairs a replica and the repeated logout. A client sends its
 /// requests to the region's three replicas in turn, so after two reads the logout reaches the repaired
@@ -25,18 +25,23 @@ const READS_BEFORE_SECOND_LOGOUT: u64 = 2;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    for round in 0..ROUNDS {
+    for round in 0..ROUND_COUNT {
         let home_region = builder.random_region();
         let remote_region = builder.random_other_region(home_region);
-        let session = builder.create_session_in(home_region);
+        let session = builder.create_session_in_region(home_region);
         let begin_ms = 6_000 + round * 4_000;
         builder.stall_random_link(home_region, remote_region, begin_ms, begin_ms + 2_000);
-        let user = builder.random_client_in(home_region);
-        let remote_client = builder.random_client_in(remote_region);
+        let user = builder.random_client_in_region(home_region);
+        let remote_client = builder.random_client_in_region(remote_region);
         let at_ms = begin_ms + 200 + builder.random_in_range(0..50);
-        builder.at_ms(at_ms).send_with_consistency(user, session, Action::Revoke, Consistency::LocalQuorum);
+        builder.step_at_ms(at_ms).send_with_consistency(
+            user,
+            session,
+            Action::Revoke,
+            Consistency::LocalQuorum,
+        );
         let repair_read_ms = at_ms + builder.random_in_range(60..120);
-        builder.at_ms(repair_read_ms).send_with_consistency(
+        builder.step_at_ms(repair_read_ms).send_with_consistency(
             remote_client,
             session,
             Action::Read,
@@ -44,14 +49,14 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         );
         for read in 0..READS_BEFORE_SECOND_LOGOUT {
             let read_ms = repair_read_ms + 150 + read * 50;
-            builder.at_ms(read_ms).send_with_consistency(
+            builder.step_at_ms(read_ms).send_with_consistency(
                 remote_client,
                 session,
                 Action::Read,
                 Consistency::LocalOne,
             );
         }
-        builder.at_ms(repair_read_ms + 300).send_with_consistency(
+        builder.step_at_ms(repair_read_ms + 300).send_with_consistency(
             remote_client,
             session,
             Action::Revoke,

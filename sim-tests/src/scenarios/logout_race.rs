@@ -13,12 +13,12 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "logout-race",
     description: "100 logouts (20 at the full level) race with saves, touches, rotations, logins and global \
                logouts. No session may be resurrected.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 const CLIENT_COUNT: u16 = 24;
-const ROUNDS_START_MS: u64 = 6_000;
-const ROUNDS_END_MS: u64 = 52_000;
+const LOGOUTS_START_MS: u64 = 6_000;
+const LOGOUTS_END_MS: u64 = 52_000;
 /// The sessions' idle timeout. A node ignores a keep-alive request (a touch) that would extend the session by
 /// less than 5% of this timeout. The timeout is therefore kept short, so that every touch in the scenario
 /// takes effect.
@@ -28,13 +28,13 @@ const IDLE_TIMEOUT_MS: u64 = 70_000;
 const RACE_WINDOW_MS: u64 = 60;
 /// How long the old session ID stays valid after an ID rotation that races with a logout. It is short, so
 /// that it expires while the session's follow-up requests are still being sent.
-const GRACE_MS: u32 = 1_000;
+const ROTATION_GRACE_PERIOD_MS: u32 = 1_000;
 const NETWORK_PARTITION_COUNT: u64 = 4;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.shape_mut().clients = CLIENT_COUNT;
-    builder.shape_mut().idle_timeout_ms = IDLE_TIMEOUT_MS;
+    builder.cluster_shape_mut().clients = CLIENT_COUNT;
+    builder.cluster_shape_mut().idle_timeout_ms = IDLE_TIMEOUT_MS;
     let rounds: u64 = match level {
         Level::Core => 100,
         Level::Full => 20,
@@ -44,12 +44,12 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         let region = builder.random_region();
         let partition_mode = builder.random_partition_mode();
         builder
-            .at_ms(begin_ms)
-            .until_ms(begin_ms + 3_000)
+            .step_at_ms(begin_ms)
+            .ending_at_ms(begin_ms + 3_000)
             .inject_fault(Fault::RegionCut { region, cut: partition_mode });
     }
     for round in 0..rounds {
-        let logout_ms = ROUNDS_START_MS + round * (ROUNDS_END_MS - ROUNDS_START_MS) / rounds;
+        let logout_ms = LOGOUTS_START_MS + round * (LOGOUTS_END_MS - LOGOUTS_START_MS) / rounds;
         add_logout_race(&mut builder, round as u8, logout_ms);
     }
     builder.build()
@@ -59,16 +59,16 @@ fn add_logout_race(builder: &mut PlanBuilder, principal: u8, logout_ms: u64) {
     let logout_region = builder.random_region();
     let other_region = builder.random_other_region(logout_region);
     let racing_region = builder.pick_either(logout_region, other_region);
-    let session = builder.create_session_in(logout_region);
+    let session = builder.create_session_in_region(logout_region);
     let send = |builder: &mut PlanBuilder, region: u16, at_ms: u64, action: Action| {
-        let client = builder.random_client_in(region);
+        let client = builder.random_client_in_region(region);
         let level = builder.pick_either(Consistency::LocalOne, Consistency::LocalQuorum);
-        builder.at_ms(at_ms).send_with_consistency(client, session, action, level);
+        builder.step_at_ms(at_ms).send_with_consistency(client, session, action, level);
     };
     let login_ms = logout_ms - 1_000;
     send(builder, logout_region, login_ms, Action::Login { principal });
     send(builder, logout_region, logout_ms, Action::Revoke);
-    let grace_ms = builder.pick_either(0, GRACE_MS);
+    let grace_ms = builder.pick_either(0, ROTATION_GRACE_PERIOD_MS);
     let racing_actions = [
         Action::Set { field: 0 },
         Action::Add { amount: 1 },
@@ -86,6 +86,6 @@ fn add_logout_race(builder: &mut PlanBuilder, principal: u8, logout_ms: u64) {
         send(builder, racing_region, later_ms, action);
     }
     let later_ms = logout_ms + builder.random_in_range(RACE_WINDOW_MS..4_000);
-    let client = builder.random_client_in(racing_region);
-    builder.at_ms(later_ms).read_with_previous_id(client, session);
+    let client = builder.random_client_in_region(racing_region);
+    builder.step_at_ms(later_ms).read_with_previous_id(client, session);
 }

@@ -44,9 +44,9 @@ mod waits_for_a_transfer;
 mod wrong_key;
 mod zone_lost;
 
-pub use found::{REGRESSIONS, Regression};
+pub use found::{REGRESSIONS, RegressionTest};
 
-use crate::name_lookup::{UnknownName, find_by_name};
+use crate::name_lookup::{UnknownNameError, find_by_name};
 use crate::plan::{Level, PLAN_VERSION, Plan};
 
 /// A named, fixed sequence of simulated events. A seed turns it into a concrete simulation plan.
@@ -57,7 +57,7 @@ pub struct Scenario {
     /// A summary of what happens in the scenario and what must remain true.
     pub description: &'static str,
     /// Where the scenario's simulation plans come from: a generator function or stored JSON.
-    pub source: PlanSource,
+    pub plan_source: PlanSource,
 }
 
 /// Where a scenario's simulation plans come from: a generator function or stored JSON.
@@ -67,7 +67,7 @@ pub enum PlanSource {
     Generated(fn(u64, Level) -> Plan),
     /// The JSON of a simulation plan that once exposed a bug. The plan is fixed, so the seed affects only the
     /// randomness during the run.
-    Stored(&'static str),
+    StoredJson(&'static str),
 }
 
 /// The error for a regression scenario whose plan, stored as JSON, cannot be parsed.
@@ -83,10 +83,10 @@ impl Scenario {
     ///
     /// # Errors
     /// Returns [`InvalidStoredPlan`] if the scenario's stored plan cannot be parsed.
-    pub fn plan(&self, seed: u64, level: Level) -> Result<Plan, InvalidStoredPlan> {
-        let plan = match self.source {
+    pub fn plan_for_seed(&self, seed: u64, level: Level) -> Result<Plan, InvalidStoredPlan> {
+        let plan = match self.plan_source {
             PlanSource::Generated(generate) => generate(seed, level),
-            PlanSource::Stored(json) => serde_json::from_str(json)
+            PlanSource::StoredJson(json) => serde_json::from_str(json)
                 .map_err(|error| InvalidStoredPlan { name: self.name, detail: error.to_string() })?,
         };
         Ok(Plan { version: PLAN_VERSION, seed, level, scenario: Some(self.name.to_owned()), ..plan })
@@ -138,7 +138,7 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
 ];
 
 /// Iterates over all scenarios: first the generated ones, then the regression tests.
-pub fn all() -> impl Iterator<Item = &'static Scenario> {
+pub fn all_scenarios() -> impl Iterator<Item = &'static Scenario> {
     GENERATED_SCENARIOS.iter().chain(REGRESSIONS.iter().map(|regression| &regression.scenario))
 }
 
@@ -146,7 +146,7 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
 /// (`Full`), regression tests use the level at which they first failed, and all others simulate only the core
 /// logic (`Core`).
 #[must_use]
-pub fn default_level(name: &str) -> Level {
+pub fn default_simulation_level(name: &str) -> Level {
     if [late_save::SCENARIO.name, redis_failover::SCENARIO.name, redis_long_freeze::SCENARIO.name]
         .contains(&name)
     {
@@ -161,9 +161,9 @@ pub fn default_level(name: &str) -> Level {
 /// Returns the scenario that is called `name`.
 ///
 /// # Errors
-/// Returns [`UnknownName`], which lists similar names or all names.
-pub fn find(name: &str) -> Result<&'static Scenario, UnknownName> {
-    find_by_name("scenario", name, all().map(|scenario| (scenario.name, scenario)))
+/// Returns [`UnknownNameError`], which lists similar names or all names.
+pub fn find_scenario(name: &str) -> Result<&'static Scenario, UnknownNameError> {
+    find_by_name("scenario", name, all_scenarios().map(|scenario| (scenario.name, scenario)))
 }
 
 #[cfg(test)]

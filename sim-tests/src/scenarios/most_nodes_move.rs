@@ -11,15 +11,18 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "most-nodes-move",
     description: "Most nodes restart at new addresses while a few keep theirs. The cluster must recover (use \
                --level full).",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    let count = builder.shape_mut().node_count() / 2 + 1;
+    let count = builder.cluster_shape_mut().initial_node_count() / 2 + 1;
     let others = builder.shuffled_nodes().into_iter().filter(|node| *node != NodeId(0));
     let nodes = others.take(usize::from(count)).collect();
     builder.add_background_workload();
-    builder.at_random_s(15..25).for_random_s(3..15).inject_fault(Fault::NodesMoved { nodes });
+    builder
+        .step_at_random_time_s(15..25)
+        .with_random_duration_s(3..15)
+        .inject_fault(Fault::NodesMoved { nodes });
     builder.build()
 }

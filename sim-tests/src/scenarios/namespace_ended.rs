@@ -12,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "end-of-a-namespace",
     description: "A namespace is logged out during a network partition. Existing sessions must end everywhere, \
                and later ones must stay live.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 const USER_COUNT: u64 = 6;
@@ -23,30 +23,34 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let partition_mode = builder.random_partition_mode();
     let remote_region = builder.random_other_region(isolated_region);
     builder
-        .at_random_s(8..10)
-        .for_random_s(20..25)
+        .step_at_random_time_s(8..10)
+        .with_random_duration_s(20..25)
         .inject_fault(Fault::RegionCut { region: isolated_region, cut: partition_mode });
     builder.add_background_workload();
     let existing_sessions: Vec<_> =
-        (0..USER_COUNT).map(|_| builder.create_session_in(remote_region)).collect();
-    let operator = builder.random_client_in(isolated_region);
-    let operator_session = builder.create_session_in(isolated_region);
+        (0..USER_COUNT).map(|_| builder.create_session_in_region(remote_region)).collect();
+    let operator = builder.random_client_in_region(isolated_region);
+    let operator_session = builder.create_session_in_region(isolated_region);
     let logout_ms = builder.random_in_range(12_000..16_000);
-    builder.at_ms(logout_ms).send_with_own_token(operator, operator_session, Action::EndNamespace);
+    builder.step_at_ms(logout_ms).send_with_own_causal_token(
+        operator,
+        operator_session,
+        Action::EndNamespace,
+    );
     for session in existing_sessions {
-        let user = builder.random_client_in(remote_region);
+        let user = builder.random_client_in_region(remote_region);
         for _ in 0..4 {
             let use_ms = builder.random_in_range(logout_ms - 2_000..logout_ms + 12_000);
-            builder.at_ms(use_ms).send_with_own_token(user, session, Action::Touch);
+            builder.step_at_ms(use_ms).send_with_own_causal_token(user, session, Action::Touch);
         }
-        builder.at_random_s(50..58).send_with_own_token(user, session, Action::Read);
+        builder.step_at_random_time_s(50..58).send_with_own_causal_token(user, session, Action::Read);
     }
     for _ in 0..USER_COUNT {
-        let creator = builder.random_client_in(isolated_region);
-        let user = builder.random_client_in(remote_region);
+        let creator = builder.random_client_in_region(isolated_region);
+        let user = builder.random_client_in_region(remote_region);
         let created_ms = builder.random_in_range(logout_ms + 5_000..48_000);
         let new_session = builder.create_session_at(creator, created_ms);
-        builder.at_random_s(52..58).send_with_own_token(user, new_session, Action::Read);
+        builder.step_at_random_time_s(52..58).send_with_own_causal_token(user, new_session, Action::Read);
     }
     builder.build()
 }

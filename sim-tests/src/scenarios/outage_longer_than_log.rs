@@ -12,21 +12,24 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "outage-longer-than-log",
     description: "A node is down for longer than its peers retain their logs. Anti-entropy must repair it \
                without resurrecting a session.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.use_short_logs();
-    builder.shape_mut().checkpoint_interval_ms = 1_000;
-    builder.shape_mut().removal_margin_ms = 1_000;
-    builder.shape_mut().sweep_interval_ms = 1_000;
+    builder.use_small_replication_logs();
+    builder.cluster_shape_mut().checkpoint_interval_ms = 1_000;
+    builder.cluster_shape_mut().removal_margin_ms = 1_000;
+    builder.cluster_shape_mut().sweep_interval_ms = 1_000;
     let node = builder.random_node();
     let region = builder.random_region();
-    let session = builder.create_session_in(region);
-    let user = builder.random_client_in(region);
+    let session = builder.create_session_in_region(region);
+    let user = builder.random_client_in_region(region);
     builder.add_background_workload();
-    builder.at_random_s(6..10).for_random_s(35..45).inject_fault(Fault::LongOutage { node });
-    builder.at_random_s(20..30).send_with_own_token(user, session, Action::Revoke);
+    builder
+        .step_at_random_time_s(6..10)
+        .with_random_duration_s(35..45)
+        .inject_fault(Fault::LongOutage { node });
+    builder.step_at_random_time_s(20..30).send_with_own_causal_token(user, session, Action::Revoke);
     builder.build()
 }

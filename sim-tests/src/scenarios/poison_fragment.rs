@@ -11,14 +11,17 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "poison-fragment",
     description: "Peers send malformed and forged log entries. Those must be rejected, and valid entries must \
                still replicate.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.add_background_workload();
     for node in builder.shuffled_nodes().into_iter().take(3) {
-        builder.at_random_s(8..30).for_random_s(5..20).inject_fault(Fault::Poison { node });
+        builder
+            .step_at_random_time_s(8..30)
+            .with_random_duration_s(5..20)
+            .inject_fault(Fault::Poison { node });
     }
     builder.build()
 }

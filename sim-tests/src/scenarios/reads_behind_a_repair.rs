@@ -13,10 +13,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "reads-behind-a-repair",
     description: "Read repair puts one replica ahead. With a causal token, reads at other replicas must not \
                return older data.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
-const ROUNDS: u64 = 8;
+const ROUND_COUNT: u64 = 8;
 const WRITES_PER_ROUND: u64 = 3;
 
 /// How many reads follow each write. It is enough for the reads to reach every replica in the region.
@@ -26,26 +26,26 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let home_region = builder.random_region();
     let remote_region = builder.random_other_region(home_region);
-    let session = builder.create_session_in(home_region);
-    for round in 0..ROUNDS {
+    let session = builder.create_session_in_region(home_region);
+    for round in 0..ROUND_COUNT {
         let begin_ms = 6_000 + round * 6_000;
         builder.stall_random_link(home_region, remote_region, begin_ms, begin_ms + 2_400);
         for change in 0..WRITES_PER_ROUND {
             let at_ms = begin_ms + 200 + change * 700 + builder.random_in_range(0..50);
-            let writer = builder.random_client_in(home_region);
-            let repair_client = builder.random_client_in(remote_region);
+            let writer = builder.random_client_in_region(home_region);
+            let repair_client = builder.random_client_in_region(remote_region);
             let set = Action::Set { field: (change % 2) as u8 };
-            builder.at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
+            builder.step_at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
             let repair_read_ms = at_ms + builder.random_in_range(60..120);
-            builder.at_ms(repair_read_ms).send_with_consistency(
+            builder.step_at_ms(repair_read_ms).send_with_consistency(
                 repair_client,
                 session,
                 Action::Read,
                 Consistency::All,
             );
-            let reader = builder.random_client_in(remote_region);
+            let reader = builder.random_client_in_region(remote_region);
             for read in 0..READS_PER_WRITE {
-                builder.at_ms(repair_read_ms + 150 + read * 50).send_with_own_token(
+                builder.step_at_ms(repair_read_ms + 150 + read * 50).send_with_own_causal_token(
                     reader,
                     session,
                     Action::Read,

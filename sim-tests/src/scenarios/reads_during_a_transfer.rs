@@ -14,18 +14,18 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "reads-during-a-transfer",
     description: "Users read from a node during a state transfer. With a causal token, reads at other nodes \
                must not return older data.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 const SESSION_COUNT: usize = 100;
-const READ_SESSION_COUNT: usize = 12;
-const PARTITION_START_MS: u64 = 40_000;
-const RESTART_AT_MS: u64 = 45_000;
+const SESSIONS_READ_DURING_TRANSFER: usize = 12;
+const NETWORK_PARTITION_START_MS: u64 = 40_000;
+const NODE_RESTART_AT_MS: u64 = 45_000;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.use_short_logs();
-    let settings = builder.shape_mut();
+    builder.use_small_replication_logs();
+    let settings = builder.cluster_shape_mut();
     (settings.partition_count, settings.clients) = (1, 18);
     settings.transfer_chunk_bytes_max = Some(4 << 10);
     settings.lan = LatencyRange { us_min: 20_000, us_max: 60_000 };
@@ -33,23 +33,27 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let reader_region = builder.region_of(down_node);
     let left = builder.nodes_in_region(reader_region).filter(|node| *node != down_node).collect();
     let writer_region = builder.random_other_region(reader_region);
-    let sessions: Vec<_> = (0..SESSION_COUNT).map(|_| builder.create_session_in(writer_region)).collect();
+    let sessions: Vec<_> =
+        (0..SESSION_COUNT).map(|_| builder.create_session_in_region(writer_region)).collect();
     builder.add_background_workload();
-    builder.at_ms(6_000).until_ms(RESTART_AT_MS).inject_fault(Fault::LongOutage { node: down_node });
+    builder
+        .step_at_ms(6_000)
+        .ending_at_ms(NODE_RESTART_AT_MS)
+        .inject_fault(Fault::LongOutage { node: down_node });
     let partition_mode = builder.random_partition_mode();
     builder
-        .at_ms(PARTITION_START_MS)
-        .until_ms(59_000)
+        .step_at_ms(NETWORK_PARTITION_START_MS)
+        .ending_at_ms(59_000)
         .inject_fault(Fault::Partition { left, cut: partition_mode });
-    for session in &sessions[..READ_SESSION_COUNT] {
-        let writer = builder.random_client_in(writer_region);
-        let reader = builder.random_client_in(reader_region);
+    for session in &sessions[..SESSIONS_READ_DURING_TRANSFER] {
+        let writer = builder.random_client_in_region(writer_region);
+        let reader = builder.random_client_in_region(reader_region);
         let set = Action::Set { field: builder.random_in_range(0..2) as u8 };
-        let at_ms = builder.random_in_range(PARTITION_START_MS + 500..RESTART_AT_MS - 500);
-        builder.at_ms(at_ms).send_with_own_token(writer, *session, set);
-        let mut at_ms = RESTART_AT_MS + builder.random_in_range(0..200);
-        while at_ms < RESTART_AT_MS + 6_000 {
-            builder.at_ms(at_ms).send_with_own_token(reader, *session, Action::Read);
+        let at_ms = builder.random_in_range(NETWORK_PARTITION_START_MS + 500..NODE_RESTART_AT_MS - 500);
+        builder.step_at_ms(at_ms).send_with_own_causal_token(writer, *session, set);
+        let mut at_ms = NODE_RESTART_AT_MS + builder.random_in_range(0..200);
+        while at_ms < NODE_RESTART_AT_MS + 6_000 {
+            builder.step_at_ms(at_ms).send_with_own_causal_token(reader, *session, Action::Read);
             at_ms += 200;
         }
     }

@@ -12,28 +12,33 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "reads-of-all-replicas",
     description: "Replication to another region is delayed. Reads there that query all replicas must still see \
                the write.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
-const ROUNDS: u64 = 8;
+const ROUND_COUNT: u64 = 8;
 const WRITES_PER_ROUND: u64 = 4;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let home_region = builder.random_region();
     let remote_region = builder.random_other_region(home_region);
-    let session = builder.create_session_in(home_region);
-    for round in 0..ROUNDS {
+    let session = builder.create_session_in_region(home_region);
+    for round in 0..ROUND_COUNT {
         let begin_ms = 6_000 + round * 6_000;
         builder.stall_random_link(home_region, remote_region, begin_ms, begin_ms + 1_800);
         for change in 0..WRITES_PER_ROUND {
             let at_ms = begin_ms + 200 + change * 350 + builder.random_in_range(0..50);
-            let writer = builder.random_client_in(home_region);
-            let reader = builder.random_client_in(remote_region);
+            let writer = builder.random_client_in_region(home_region);
+            let reader = builder.random_client_in_region(remote_region);
             let set = Action::Set { field: (change % 2) as u8 };
-            builder.at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
+            builder.step_at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
             let read_ms = at_ms + builder.random_in_range(60..120);
-            builder.at_ms(read_ms).send_with_consistency(reader, session, Action::Read, Consistency::All);
+            builder.step_at_ms(read_ms).send_with_consistency(
+                reader,
+                session,
+                Action::Read,
+                Consistency::All,
+            );
         }
     }
     builder.build()

@@ -11,7 +11,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "redis-failover",
     description: "The four nodes of a region crash and pause in turn. Redis commands must stay atomic and lose \
                no writes.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 const NODE_COUNT: u16 = 4;
@@ -21,12 +21,12 @@ const FAULT_INTERVAL_MS: u64 = 6_000;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.use_one_main_region(NODE_COUNT, REPLICAS_PER_REGION);
+    builder.use_one_large_and_one_small_region(NODE_COUNT, REPLICAS_PER_REGION);
     builder.add_background_workload();
     for number in 0..FAULT_COUNT {
         let start_ms = 3_000 + number * FAULT_INTERVAL_MS;
         let end_ms = start_ms + builder.random_in_range(1_200..2_500);
-        let node = builder.random_node_in(0);
+        let node = builder.random_node_in_region(0);
         let fault = match number % 3 {
             0 => Fault::PowerLoss { node, torn: false },
             1 => Fault::Pause { node },
@@ -36,7 +36,7 @@ fn build_plan(seed: u64, level: Level) -> Plan {
                     .pick_either(Fault::RegionCut { region: 0, cut: partition_mode }, Fault::Pause { node })
             }
         };
-        builder.at_ms(start_ms).until_ms(end_ms).inject_fault(fault);
+        builder.step_at_ms(start_ms).ending_at_ms(end_ms).inject_fault(fault);
     }
     builder.build()
 }

@@ -13,7 +13,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "redis-long-freeze",
     description: "A node is paused until it needs a state transfer. Its Redis reads must return the writes that \
                it missed.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 const NODE_COUNT: u16 = 3;
@@ -22,19 +22,19 @@ const PAUSE_INTERVAL_MS: u64 = 28_000;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.use_one_main_region(NODE_COUNT, u32::from(NODE_COUNT));
-    builder.use_short_logs();
-    builder.shape_mut().checkpoint_interval_ms = 1_000;
+    builder.use_one_large_and_one_small_region(NODE_COUNT, u32::from(NODE_COUNT));
+    builder.use_small_replication_logs();
+    builder.cluster_shape_mut().checkpoint_interval_ms = 1_000;
     builder.add_background_workload();
     for number in 0..PAUSE_COUNT {
         let start_ms = 3_000 + number * PAUSE_INTERVAL_MS;
         let end_ms = start_ms + builder.random_in_range(20_000..23_000);
-        let frozen = builder.random_node_in(0);
-        builder.at_ms(start_ms).until_ms(end_ms).inject_fault(Fault::Pause { node: frozen });
+        let frozen = builder.random_node_in_region(0);
+        builder.step_at_ms(start_ms).ending_at_ms(end_ms).inject_fault(Fault::Pause { node: frozen });
         // Restart a neighbor to empty its send buffer, which could otherwise still deliver the missed writes.
         let neighbor = NodeId((frozen.0 + builder.random_in_range(1..3) as u16) % NODE_COUNT);
         let crash = Fault::PowerLoss { node: neighbor, torn: false };
-        builder.at_ms(end_ms - 3_000).until_ms(end_ms - 2_000).inject_fault(crash);
+        builder.step_at_ms(end_ms - 3_000).ending_at_ms(end_ms - 2_000).inject_fault(crash);
     }
     builder.build()
 }

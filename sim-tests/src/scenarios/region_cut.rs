@@ -12,21 +12,21 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "region-cut",
     description: "A region is partitioned and then reconnects. Both sides keep serving, and no acknowledged \
                write may be lost.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let region = builder.random_region();
     let partition_mode = builder.random_partition_mode();
-    let session = builder.create_session_in(region);
-    let user = builder.random_client_in(region);
+    let session = builder.create_session_in_region(region);
+    let user = builder.random_client_in_region(region);
     builder.add_background_workload();
     builder
-        .at_random_s(8..12)
-        .for_random_s(20..35)
+        .step_at_random_time_s(8..12)
+        .with_random_duration_s(20..35)
         .inject_fault(Fault::RegionCut { region, cut: partition_mode });
-    builder.at_random_s(15..20).send_with_own_token(user, session, Action::Set { field: 0 });
-    builder.at_random_s(22..28).send_with_own_token(user, session, Action::Revoke);
+    builder.step_at_random_time_s(15..20).send_with_own_causal_token(user, session, Action::Set { field: 0 });
+    builder.step_at_random_time_s(22..28).send_with_own_causal_token(user, session, Action::Revoke);
     builder.build()
 }

@@ -12,13 +12,16 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "region-lost",
     description: "A region is destroyed with its disks and replaced. Writes acknowledged with each_quorum must \
                survive.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let region = builder.random_region();
     builder.add_background_workload();
-    builder.at_random_s(15..25).for_random_s(10..20).inject_fault(Fault::RegionLost { region });
+    builder
+        .step_at_random_time_s(15..25)
+        .with_random_duration_s(10..20)
+        .inject_fault(Fault::RegionLost { region });
     builder.build()
 }

@@ -14,43 +14,47 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "restarts-behind-a-repair",
     description: "Read repair puts one replica ahead, and it restarts. With a causal token, later reads must \
                not return older data.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
-const ROUNDS: u64 = 8;
+const ROUND_COUNT: u64 = 8;
 
 /// How many reads follow each restart. It is enough for the reads to reach every replica in the region
 /// several times.
-const READS_PER_ROUND: u64 = 12;
+const READS_PER_RESTART: u64 = 12;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.shape_mut().checkpoint_interval_ms = 100;
+    builder.cluster_shape_mut().checkpoint_interval_ms = 100;
     let home_region = builder.random_region();
     let remote_region = builder.random_other_region(home_region);
-    let session = builder.create_session_in(home_region);
-    for round in 0..ROUNDS {
+    let session = builder.create_session_in_region(home_region);
+    for round in 0..ROUND_COUNT {
         let begin_ms = 6_000 + round * 6_000;
         builder.stall_random_link(home_region, remote_region, begin_ms, begin_ms + 3_500);
-        let writer = builder.random_client_in(home_region);
-        let repair_client = builder.random_client_in(remote_region);
+        let writer = builder.random_client_in_region(home_region);
+        let repair_client = builder.random_client_in_region(remote_region);
         let set = Action::Set { field: (round % 2) as u8 };
         let at_ms = begin_ms + 200 + builder.random_in_range(0..50);
-        builder.at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
+        builder.step_at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
         let repair_read_ms = at_ms + builder.random_in_range(60..120);
-        builder.at_ms(repair_read_ms).send_with_consistency(
+        builder.step_at_ms(repair_read_ms).send_with_consistency(
             repair_client,
             session,
             Action::Read,
             Consistency::All,
         );
-        let restarted = builder.random_node_in(remote_region);
+        let restarted = builder.random_node_in_region(remote_region);
         let down_ms = repair_read_ms + builder.random_in_range(250..500);
         let power_loss = Fault::PowerLoss { node: restarted, torn: false };
-        builder.at_ms(down_ms).until_ms(down_ms + 200).inject_fault(power_loss);
-        let reader = builder.random_client_in(remote_region);
-        for read in 0..READS_PER_ROUND {
-            builder.at_ms(down_ms + 400 + read * 150).send_with_own_token(reader, session, Action::Read);
+        builder.step_at_ms(down_ms).ending_at_ms(down_ms + 200).inject_fault(power_loss);
+        let reader = builder.random_client_in_region(remote_region);
+        for read in 0..READS_PER_RESTART {
+            builder.step_at_ms(down_ms + 400 + read * 150).send_with_own_causal_token(
+                reader,
+                session,
+                Action::Read,
+            );
         }
     }
     builder.build()

@@ -12,10 +12,10 @@ use crate::plan::{Action, Fault, Level, Plan};
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restarts-with-a-slow-clock",
     description: "Nodes whose clocks are behind restart in turn. Their timestamps must keep increasing.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
-const CLOCK_OFFSET_MS_MAX: u64 = 8_000;
+const PERMITTED_CLOCK_OFFSET_MS: u64 = 8_000;
 /// How far the first region's clocks are behind true time. The other regions' clocks are ahead by the same
 /// amount.
 const CLOCK_SKEW_MS: i64 = 3_000;
@@ -23,31 +23,32 @@ const FIRST_RESTART_MS: u64 = 6_000;
 const RESTART_INTERVAL_MS: u64 = 5_000;
 /// The number of node restarts during which clients write. It covers every node of the region whose clocks
 /// are behind, because that region restarts first and has at most this many nodes.
-const TESTED_RESTART_COUNT: u64 = 3;
+const RESTARTS_WITH_WRITES_COUNT: u64 = 3;
 const WRITES_PER_RESTART: u64 = 20;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let slow_nodes: Vec<usize> = builder.nodes_in_region(0).map(|node| usize::from(node.0)).collect();
-    let settings = builder.shape_mut();
-    settings.clock_offset_ms_max = CLOCK_OFFSET_MS_MAX;
+    let settings = builder.cluster_shape_mut();
+    settings.clock_offset_ms_max = PERMITTED_CLOCK_OFFSET_MS;
     for (node, offset_ms) in settings.clock_offsets_ms.iter_mut().enumerate() {
         *offset_ms = if slow_nodes.contains(&node) { -CLOCK_SKEW_MS } else { CLOCK_SKEW_MS };
     }
-    let turns = u64::from(settings.node_count()) + 1;
-    let rolling = builder.at_ms(FIRST_RESTART_MS).until_ms(FIRST_RESTART_MS + turns * RESTART_INTERVAL_MS);
+    let turns = u64::from(settings.initial_node_count()) + 1;
+    let rolling =
+        builder.step_at_ms(FIRST_RESTART_MS).ending_at_ms(FIRST_RESTART_MS + turns * RESTART_INTERVAL_MS);
     rolling.inject_fault(Fault::RollingRestart);
-    let session = builder.create_session_in(0);
-    for turn in 0..TESTED_RESTART_COUNT {
+    let session = builder.create_session_in_region(0);
+    for turn in 0..RESTARTS_WITH_WRITES_COUNT {
         let restart_ms = FIRST_RESTART_MS + turn * RESTART_INTERVAL_MS;
         let fast_region = builder.random_other_region(0);
         let remote_write = Action::Set { field: 0 };
-        let remote_client = builder.random_client_in(fast_region);
-        builder.at_ms(restart_ms - 600).send_with_own_token(remote_client, session, remote_write);
+        let remote_client = builder.random_client_in_region(fast_region);
+        builder.step_at_ms(restart_ms - 600).send_with_own_causal_token(remote_client, session, remote_write);
         for write in 0..WRITES_PER_RESTART {
-            let user = builder.random_client_in(0);
+            let user = builder.random_client_in_region(0);
             let at_ms = restart_ms - 300 + write * 100 + builder.random_in_range(0..100);
-            builder.at_ms(at_ms).send_with_own_token(user, session, Action::Set { field: 1 });
+            builder.step_at_ms(at_ms).send_with_own_causal_token(user, session, Action::Set { field: 1 });
         }
     }
     builder.build()

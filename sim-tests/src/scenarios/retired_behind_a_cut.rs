@@ -11,7 +11,7 @@ use crate::plan::{Fault, Level, Plan};
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "retired-behind-a-cut",
     description: "Nodes are drained while partitioned, then removed. Writes that only they had must survive.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
@@ -20,14 +20,17 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let remote_region = builder.random_other_region(region);
     builder.add_background_workload();
     for (region, from_ms) in [(region, 6_000), (remote_region, 30_000)] {
-        let node = builder.random_node_in(region);
+        let node = builder.random_node_in_region(region);
         let partition_mode = builder.random_partition_mode();
         let drained_ms = from_ms + builder.random_in_range(2_000..4_000);
         builder
-            .at_ms(from_ms)
-            .for_random_s(6..9)
+            .step_at_ms(from_ms)
+            .with_random_duration_s(6..9)
             .inject_fault(Fault::Partition { left: vec![node], cut: partition_mode });
-        builder.at_ms(drained_ms).for_random_s(18..20).inject_fault(Fault::RetireNode { node });
+        builder
+            .step_at_ms(drained_ms)
+            .with_random_duration_s(18..20)
+            .inject_fault(Fault::RetireNode { node });
     }
     builder.build()
 }

@@ -9,25 +9,30 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "returning-node",
     description: "A node returns from a power loss or a pause. It must not serve sessions that were revoked in \
                the meantime.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.use_one_main_region(3, 3);
+    builder.use_one_large_and_one_small_region(3, 3);
     builder.add_background_workload();
-    let node = builder.random_node_in(0);
+    let node = builder.random_node_in_region(0);
     let fault = builder.pick_either(Fault::PowerLoss { node, torn: false }, Fault::Pause { node });
     let return_ms = builder.random_in_range(25_000..30_000);
-    builder.at_random_s(5..8).until_ms(return_ms).inject_fault(fault);
+    builder.step_at_random_time_s(5..8).ending_at_ms(return_ms).inject_fault(fault);
     for number in 0..12 {
-        let session = builder.create_session_in(0);
-        let client = builder.random_client_in(0);
-        builder.at_random_s(12..16).send_with_own_token(client, session, Action::Revoke);
+        let session = builder.create_session_in_region(0);
+        let client = builder.random_client_in_region(0);
+        builder.step_at_random_time_s(12..16).send_with_own_causal_token(client, session, Action::Revoke);
         for round in 0..10 {
-            let client = builder.random_client_in(0);
+            let client = builder.random_client_in_region(0);
             let at_ms = return_ms - 20 + number + 12 * round;
-            builder.at_ms(at_ms).send_with_consistency(client, session, Action::Read, Consistency::LocalOne);
+            builder.step_at_ms(at_ms).send_with_consistency(
+                client,
+                session,
+                Action::Read,
+                Consistency::LocalOne,
+            );
         }
     }
     builder.build()

@@ -10,12 +10,12 @@ use crate::plan::{Fault, Level, Plan};
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "rolling-restart",
     description: "All nodes restart one at a time under load. No acknowledged synced write may be lost.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.add_background_workload();
-    builder.at_random_s(6..12).for_random_s(30..40).inject_fault(Fault::RollingRestart);
+    builder.step_at_random_time_s(6..12).with_random_duration_s(30..40).inject_fault(Fault::RollingRestart);
     builder.build()
 }

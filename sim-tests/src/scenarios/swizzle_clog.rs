@@ -11,13 +11,13 @@ use crate::plan::{Fault, Level, Plan};
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "swizzle-clog",
     description: "Links stall one by one and recover in a different order. All replicas must converge.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 /// The time between two network links stalling, and later between two links recovering.
 const LINK_CHANGE_INTERVAL_MS: u64 = 1_500;
-const FIRST_STALL_MS: u64 = 8_000;
-const FIRST_RECOVERY_MS: u64 = 32_000;
+const FIRST_LINK_STALL_AT_MS: u64 = 8_000;
+const FIRST_LINK_RECOVERY_AT_MS: u64 = 32_000;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
@@ -31,9 +31,9 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         recovery_order.swap(last, other);
     }
     for (turn, ((from, to), heal)) in (0..).zip(links.into_iter().zip(recovery_order)) {
-        let clogged = builder.at_ms(FIRST_STALL_MS + turn * LINK_CHANGE_INTERVAL_MS);
+        let clogged = builder.step_at_ms(FIRST_LINK_STALL_AT_MS + turn * LINK_CHANGE_INTERVAL_MS);
         clogged
-            .until_ms(FIRST_RECOVERY_MS + heal * LINK_CHANGE_INTERVAL_MS)
+            .ending_at_ms(FIRST_LINK_RECOVERY_AT_MS + heal * LINK_CHANGE_INTERVAL_MS)
             .inject_fault(Fault::Clog { from, to });
     }
     builder.build()

@@ -1,20 +1,20 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::plan_validation::validate;
+use crate::plan_validation::validate_plan;
 
 #[test]
 fn names_are_unique() {
-    let names: BTreeSet<&str> = all().map(|scenario| scenario.name).collect();
-    assert_eq!(names.len(), all().count());
+    let names: BTreeSet<&str> = all_scenarios().map(|scenario| scenario.name).collect();
+    assert_eq!(names.len(), all_scenarios().count());
 }
 
 #[test]
 fn generated_scenarios_are_valid_at_both_levels() {
     for scenario in GENERATED_SCENARIOS {
         for (seed, level) in (0..50).flat_map(|seed| [(seed, Level::Core), (seed, Level::Full)]) {
-            let plan = scenario.plan(seed, level).unwrap();
-            assert_eq!(validate(&plan), Ok(()), "{} {seed}", scenario.name);
+            let plan = scenario.plan_for_seed(seed, level).unwrap();
+            assert_eq!(validate_plan(&plan), Ok(()), "{} {seed}", scenario.name);
             assert!(!plan.faults.is_empty() && plan.operations.len() > 50, "{} {seed}", scenario.name);
             assert!(
                 plan.operations.iter().all(|operation| operation.at_ms < plan.chaos_ms),
@@ -28,9 +28,9 @@ fn generated_scenarios_are_valid_at_both_levels() {
 
 #[test]
 fn regression_plans_are_valid() {
-    for Regression { scenario, seed, level } in REGRESSIONS {
-        let plan = scenario.plan(*seed, *level).unwrap();
-        assert_eq!(validate(&plan), Ok(()), "{}", scenario.name);
+    for RegressionTest { scenario, seed, level } in REGRESSIONS {
+        let plan = scenario.plan_for_seed(*seed, *level).unwrap();
+        assert_eq!(validate_plan(&plan), Ok(()), "{}", scenario.name);
         assert!(!plan.faults.is_empty(), "{}", scenario.name);
     }
 }
@@ -38,7 +38,7 @@ fn regression_plans_are_valid() {
 #[test]
 fn plan_is_determined_by_seed() {
     for scenario in GENERATED_SCENARIOS {
-        let plan = |seed| scenario.plan(seed, Level::Core).unwrap();
+        let plan = |seed| scenario.plan_for_seed(seed, Level::Core).unwrap();
         assert_eq!(plan(7), plan(7), "{}", scenario.name);
         assert_ne!(plan(7).operations, plan(8).operations, "{}", scenario.name);
     }
@@ -46,21 +46,21 @@ fn plan_is_determined_by_seed() {
 
 #[test]
 fn a_stored_plan_runs_under_any_seed() {
-    let plan = find("disk-full").unwrap().plan(3, Level::Core).unwrap();
+    let plan = find_scenario("disk-full").unwrap().plan_for_seed(3, Level::Core).unwrap();
     let json: &'static str = serde_json::to_string(&plan).unwrap().leak();
-    let regression = Regression::from_json("once-failed", "It failed once.", (3, Level::Core), json);
-    let reloaded = regression.scenario.plan(4, Level::Full).unwrap();
+    let regression = RegressionTest::from_json("once-failed", "It failed once.", (3, Level::Core), json);
+    let reloaded = regression.scenario.plan_for_seed(4, Level::Full).unwrap();
     assert_eq!(
         (reloaded.seed, reloaded.level, reloaded.scenario.as_deref()),
         (4, Level::Full, Some("once-failed"))
     );
     assert_eq!(reloaded.faults, plan.faults);
-    let invalid = Regression::from_json("broken", "", (0, Level::Core), "{");
-    assert!(invalid.scenario.plan(0, Level::Core).unwrap_err().to_string().contains("broken"));
+    let invalid = RegressionTest::from_json("broken", "", (0, Level::Core), "{");
+    assert!(invalid.scenario.plan_for_seed(0, Level::Core).unwrap_err().to_string().contains("broken"));
 }
 
 #[test]
 fn unknown_scenario_error_suggests_similar_names() {
-    let message = find("region-cutt").unwrap_err().to_string();
+    let message = find_scenario("region-cutt").unwrap_err().to_string();
     assert!(message.contains("did you mean region-cut"), "{message}");
 }

@@ -12,32 +12,36 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "more-logins-than-allowed",
     description: "A user exceeds the session limit on both sides of a network partition. Only the newest logins \
                may remain.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 /// The number of the user who exceeds the session limit. The background workload never logs in as this user.
-const PRINCIPAL: u8 = 100;
+const OVER_LIMIT_PRINCIPAL: u8 = 100;
 
 const LOGIN_COUNT: u64 = 8;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.shape_mut().sessions_max = Some(2);
+    builder.cluster_shape_mut().sessions_max = Some(2);
     let isolated_region = builder.random_region();
     let partition_mode = builder.random_partition_mode();
     let remote_region = builder.random_other_region(isolated_region);
     builder.add_background_workload();
     builder
-        .at_random_s(8..10)
-        .for_random_s(25..35)
+        .step_at_random_time_s(8..10)
+        .with_random_duration_s(25..35)
         .inject_fault(Fault::RegionCut { region: isolated_region, cut: partition_mode });
     for login in 0..LOGIN_COUNT {
         let region = if login % 2 == 0 { isolated_region } else { remote_region };
-        let session = builder.create_session_in(region);
-        let client = builder.random_client_in(region);
+        let session = builder.create_session_in_region(region);
+        let client = builder.random_client_in_region(region);
         let at_ms = 12_000 + login * 2_000;
-        builder.at_ms(at_ms).send_with_own_token(client, session, Action::Login { principal: PRINCIPAL });
-        builder.at_random_s(50..58).send_with_own_token(client, session, Action::Read);
+        builder.step_at_ms(at_ms).send_with_own_causal_token(
+            client,
+            session,
+            Action::Login { principal: OVER_LIMIT_PRINCIPAL },
+        );
+        builder.step_at_random_time_s(50..58).send_with_own_causal_token(client, session, Action::Read);
     }
     builder.build()
 }

@@ -12,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "use-behind-a-cut",
     description: "A partitioned region keeps using a session that looks idle to the other regions. The session \
                must stay live.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 const IDLE_TIMEOUT_MS: u64 = 6_000;
@@ -20,7 +20,7 @@ const SESSION_COUNT: usize = 3;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    let settings = builder.shape_mut();
+    let settings = builder.cluster_shape_mut();
     settings.idle_timeout_ms = IDLE_TIMEOUT_MS;
     settings.removal_margin_ms = 500;
     settings.sweep_interval_ms = 1_000;
@@ -28,16 +28,16 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let partition_mode = builder.random_partition_mode();
     builder.add_background_workload();
     builder
-        .at_random_s(6..10)
-        .for_random_s(25..35)
+        .step_at_random_time_s(6..10)
+        .with_random_duration_s(25..35)
         .inject_fault(Fault::RegionCut { region: isolated_region, cut: partition_mode });
     for _ in 0..SESSION_COUNT {
-        let session = builder.create_session_in(isolated_region);
-        let user = builder.random_client_in(isolated_region);
+        let session = builder.create_session_in_region(isolated_region);
+        let user = builder.random_client_in_region(isolated_region);
         let mut at_ms = 3_000;
         while at_ms < 58_000 {
-            builder.at_ms(at_ms).send_with_own_token(user, session, Action::Touch);
-            builder.at_ms(at_ms + 200).send_with_own_token(user, session, Action::Read);
+            builder.step_at_ms(at_ms).send_with_own_causal_token(user, session, Action::Touch);
+            builder.step_at_ms(at_ms + 200).send_with_own_causal_token(user, session, Action::Read);
             at_ms += builder.random_in_range(IDLE_TIMEOUT_MS / 4..IDLE_TIMEOUT_MS / 2);
         }
     }

@@ -12,21 +12,21 @@ use crate::plan::{Action, Fault, LatencyRange, Level, Plan};
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "waits-for-a-transfer",
     description: "Writes wait for a replica that is receiving a state transfer. All of them must succeed.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 /// The time limit for the replicas to converge after the faults end. All replicas must have confirmed the
 /// waiting writes by then.
-const CONVERGE_MS_MAX: u64 = 15_000;
+const CONVERGENCE_TIMEOUT_MS: u64 = 15_000;
 const WRITE_TIMEOUT_MS: u64 = 40_000;
-const RESTART_AT_MS: u64 = 45_000;
+const NODE_RESTART_AT_MS: u64 = 45_000;
 const SESSION_COUNT: usize = 100;
-const WAITING_WRITE_COUNT: u64 = 40;
+const WRITES_AWAITING_ALL_REPLICAS: u64 = 40;
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.use_short_logs();
-    let settings = builder.shape_mut();
+    builder.use_small_replication_logs();
+    let settings = builder.cluster_shape_mut();
     (settings.partition_count, settings.clients) = (1, 18);
     settings.transfer_chunk_bytes_max = Some(4 << 10);
     settings.checkpoint_interval_ms = 1_000;
@@ -34,14 +34,17 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let node = builder.random_node();
     let sessions: Vec<_> = (0..SESSION_COUNT).map(|_| builder.create_session_in_random_region()).collect();
     builder.add_background_workload();
-    builder.at_random_s(6..10).until_ms(RESTART_AT_MS).inject_fault(Fault::LongOutage { node });
-    for number in 0..WAITING_WRITE_COUNT {
+    builder
+        .step_at_random_time_s(6..10)
+        .ending_at_ms(NODE_RESTART_AT_MS)
+        .inject_fault(Fault::LongOutage { node });
+    for number in 0..WRITES_AWAITING_ALL_REPLICAS {
         let session = sessions[number as usize];
         let region = builder.random_region();
-        let user = builder.random_client_in(region);
+        let user = builder.random_client_in_region(region);
         let set = Action::Set { field: (number % 2) as u8 };
-        let at_ms = RESTART_AT_MS + builder.random_in_range(0..5_000);
-        builder.at_ms(at_ms).send_and_await_all_replicas(user, session, set, WRITE_TIMEOUT_MS);
+        let at_ms = NODE_RESTART_AT_MS + builder.random_in_range(0..5_000);
+        builder.step_at_ms(at_ms).send_and_await_all_replicas(user, session, set, WRITE_TIMEOUT_MS);
     }
-    Plan { converge_ms_max: CONVERGE_MS_MAX, ..builder.build() }
+    Plan { converge_ms_max: CONVERGENCE_TIMEOUT_MS, ..builder.build() }
 }

@@ -10,13 +10,16 @@ use crate::plan::{Fault, Level, Plan};
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "wrong-key",
     description: "A node with the wrong cluster key tries to join. It must be rejected (use --level full).",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let region = builder.random_region();
     builder.add_background_workload();
-    builder.at_random_s(5..15).for_random_s(25..40).inject_fault(Fault::WrongKey { region });
+    builder
+        .step_at_random_time_s(5..15)
+        .with_random_duration_s(25..40)
+        .inject_fault(Fault::WrongKey { region });
     builder.build()
 }

@@ -8,19 +8,19 @@ use crate::plan::{Action, Consistency, Fault, Level, Plan};
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "zone-lost",
     description: "One of three availability zones loses power. Every partition must keep its quorum.",
-    source: PlanSource::Generated(build_plan),
+    plan_source: PlanSource::Generated(build_plan),
 };
 
 fn build_plan(seed: u64, level: Level) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.use_one_main_region(6, 3);
-    builder.shape_mut().partition_count = 16;
-    let node = builder.random_node_in(0);
-    builder.at_random_s(5..8).for_random_s(35..40).inject_fault(Fault::ZoneLoss { node });
+    builder.use_one_large_and_one_small_region(6, 3);
+    builder.cluster_shape_mut().partition_count = 16;
+    let node = builder.random_node_in_region(0);
+    builder.step_at_random_time_s(5..8).with_random_duration_s(35..40).inject_fault(Fault::ZoneLoss { node });
     for _ in 0..30 {
-        let session = builder.create_session_in(0);
-        let client = builder.random_client_in(0);
-        builder.at_random_s(15..35).send_with_consistency(
+        let session = builder.create_session_in_region(0);
+        let client = builder.random_client_in_region(0);
+        builder.step_at_random_time_s(15..35).send_with_consistency(
             client,
             session,
             Action::Set { field: 0 },

@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use super::Shrinker;
+use super::PlanShrinker;
 use crate::plan::{NodeId, Plan, SessionId};
-use crate::plan_validation::renumber;
+use crate::plan_validation::renumber_fault_targets;
 
-pub(super) fn shrink_cluster(shrinker: &mut Shrinker<'_>) {
+pub(super) fn shrink_cluster(shrinker: &mut PlanShrinker<'_>) {
     // Go from last to first, so that a removal does not renumber the entries that are still to be tried.
     for region in (0..shrinker.smallest_plan.shape.regions.len()).rev() {
         if shrinker.smallest_plan.shape.regions.len() > 1 {
             shrinker.try_change(|plan| remove_region(plan, region));
         }
     }
-    for node in (0..shrinker.smallest_plan.shape.node_count()).rev() {
+    for node in (0..shrinker.smallest_plan.shape.initial_node_count()).rev() {
         shrinker.try_change(|plan| remove_node(plan, NodeId(node)));
     }
-    shrinker.try_change(trim_clients);
+    shrinker.try_change(remove_trailing_unused_clients);
     shrinker.try_change(compact_session_ids);
 }
 
@@ -54,7 +54,7 @@ fn renumber_after_removal(plan: &mut Plan, first: u16, count: u16, region: impl 
     let offsets = plan.shape.clock_offsets_ms.len();
     let (from, to) = (usize::from(first).min(offsets), usize::from(first + count).min(offsets));
     plan.shape.clock_offsets_ms.drain(from..to);
-    plan.faults.retain_mut(|planned| match renumber(&planned.fault, node, &region) {
+    plan.faults.retain_mut(|planned| match renumber_fault_targets(&planned.fault, node, &region) {
         Some(fault) => {
             planned.fault = fault;
             true
@@ -67,7 +67,7 @@ fn renumber_after_removal(plan: &mut Plan, first: u16, count: u16, region: impl 
 
 /// Removes the unused clients at the end of the plan's client numbering. Other unused clients remain, because
 /// renumbering a client would move it to another region.
-fn trim_clients(plan: &mut Plan) {
+fn remove_trailing_unused_clients(plan: &mut Plan) {
     let last = plan.operations.iter().map(|operation| operation.client).max().unwrap_or(0);
     plan.shape.clients = last + 1;
 }

@@ -5,7 +5,7 @@
 //! the plan stops changing.
 
 mod cluster;
-mod lists;
+mod faults_and_operations;
 mod settings;
 mod times;
 
@@ -18,7 +18,7 @@ pub type InvariantId = String;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShrinkProgress {
     /// The number of candidate plans that have been run.
-    pub runs: u64,
+    pub run_count: u64,
     /// The number of faults in the smallest failing plan so far.
     pub fault_count: usize,
     /// The number of operations in the smallest failing plan so far.
@@ -29,38 +29,38 @@ pub struct ShrinkProgress {
 #[derive(Clone, Debug)]
 pub struct ShrinkResult {
     /// The smallest plan found that still violates the same invariant.
-    pub plan: Plan,
+    pub smallest_plan: Plan,
     /// The number of candidate plans that were run.
-    pub runs: u64,
+    pub run_count: u64,
     /// Whether no further reduction is possible. It is false if the search stopped because it reached its run
     /// limit.
     pub is_minimal: bool,
 }
 
 /// Runs smaller candidate plans, and keeps each one that still violates the target invariant.
-struct Shrinker<'a> {
+struct PlanShrinker<'a> {
     smallest_plan: Plan,
     target_invariant: &'a str,
-    runs: u64,
-    runs_max: u64,
+    run_count: u64,
+    total_runs_max: u64,
     run_plan: &'a mut dyn FnMut(&Plan) -> Option<InvariantId>,
     on_progress: &'a mut dyn FnMut(ShrinkProgress),
 }
 
-impl Shrinker<'_> {
+impl PlanShrinker<'_> {
     /// Runs the `candidate` plan, and keeps it as the smallest plan if it violates the target invariant.
     /// Returns whether it was kept.
     fn try_candidate(&mut self, candidate: Plan) -> bool {
         if candidate == self.smallest_plan || !self.has_runs_left() {
             return false;
         }
-        self.runs += 1;
+        self.run_count += 1;
         let fails = (self.run_plan)(&candidate).as_deref() == Some(self.target_invariant);
         if fails {
             self.smallest_plan = candidate;
         }
         (self.on_progress)(ShrinkProgress {
-            runs: self.runs,
+            run_count: self.run_count,
             fault_count: self.smallest_plan.faults.len(),
             operation_count: self.smallest_plan.operations.len(),
         });
@@ -68,7 +68,7 @@ impl Shrinker<'_> {
     }
 
     fn has_runs_left(&self) -> bool {
-        self.runs < self.runs_max
+        self.run_count < self.total_runs_max
     }
 
     /// Applies `change` to a copy of the smallest plan, and keeps the copy if it still fails. Returns whether
@@ -80,35 +80,35 @@ impl Shrinker<'_> {
     }
 }
 
-/// Reduces `plan` to a smaller plan that still violates `target_invariant`, using at most `runs_max`
+/// Reduces `plan` to a smaller plan that still violates `target_invariant`, using at most `total_runs_max`
 /// simulation runs. The `run` callback simulates a plan, and returns the invariant that it violates, if any.
-pub fn shrink(
+pub fn shrink_plan(
     plan: Plan,
     target_invariant: &str,
-    runs_max: u64,
+    total_runs_max: u64,
     mut run: impl FnMut(&Plan) -> Option<InvariantId>,
     mut progress: impl FnMut(ShrinkProgress),
 ) -> ShrinkResult {
-    let mut shrinker = Shrinker {
+    let mut shrinker = PlanShrinker {
         smallest_plan: plan,
         target_invariant,
-        runs: 0,
-        runs_max,
+        run_count: 0,
+        total_runs_max,
         run_plan: &mut run,
         on_progress: &mut progress,
     };
     loop {
         let before = shrinker.smallest_plan.clone();
-        lists::remove_faults_and_operations(&mut shrinker);
+        faults_and_operations::remove_faults_and_operations(&mut shrinker);
         cluster::shrink_cluster(&mut shrinker);
-        times::shorten_times(&mut shrinker);
+        times::shorten_schedule(&mut shrinker);
         settings::simplify_settings(&mut shrinker);
         if shrinker.smallest_plan == before || !shrinker.has_runs_left() {
             break;
         }
     }
     let is_minimal = shrinker.has_runs_left();
-    ShrinkResult { plan: shrinker.smallest_plan, runs: shrinker.runs, is_minimal }
+    ShrinkResult { smallest_plan: shrinker.smallest_plan, run_count: shrinker.run_count, is_minimal }
 }
 
 #[cfg(test)]

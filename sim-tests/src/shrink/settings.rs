@@ -1,6 +1,6 @@
 //! Shrinks a plan by simplifying one setting at a time. The settings that remain are relevant to the failure.
 
-use super::Shrinker;
+use super::PlanShrinker;
 use crate::plan::{Consistency, Durability, Plan, PlannedOperation, TokenChoice};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -31,7 +31,7 @@ const OPERATION_SIMPLIFICATIONS: [fn(&mut PlannedOperation); 4] = [
     |call| call.consistency = Consistency::LocalOne,
 ];
 
-pub(super) fn simplify_settings(shrinker: &mut Shrinker<'_>) {
+pub(super) fn simplify_settings(shrinker: &mut PlanShrinker<'_>) {
     for change in CLUSTER_SIMPLIFICATIONS {
         shrinker.try_change(change);
     }

@@ -1,22 +1,24 @@
 //! Shrinks a plan by shortening its workload and its faults.
 
-use super::Shrinker;
+use super::PlanShrinker;
 use crate::plan::Plan;
 
 /// The shortest duration to which a plan's chaos phase (its requests and faults) is reduced. A shorter phase
 /// would leave no time for them.
-const CHAOS_MS_MIN: u64 = 100;
+const CHAOS_PHASE_DURATION_MS_MIN: u64 = 100;
 
-pub(super) fn shorten_times(shrinker: &mut Shrinker<'_>) {
-    shrinker.try_change(|plan| plan.chaos_ms = schedule_end_ms(plan).max(CHAOS_MS_MIN));
-    while shrinker.smallest_plan.chaos_ms > CHAOS_MS_MIN && shrinker.try_change(halve_all_times) {}
+pub(super) fn shorten_schedule(shrinker: &mut PlanShrinker<'_>) {
+    shrinker.try_change(|plan| plan.chaos_ms = schedule_end_ms(plan).max(CHAOS_PHASE_DURATION_MS_MIN));
+    while shrinker.smallest_plan.chaos_ms > CHAOS_PHASE_DURATION_MS_MIN
+        && shrinker.try_change(halve_all_times)
+    {}
     for fault in 0..shrinker.smallest_plan.faults.len() {
         while shrinker.smallest_plan.faults[fault].lasts_ms > 1
             && shrinker.try_change(|plan| plan.faults[fault].lasts_ms /= 2)
         {}
     }
     shrinker.try_change(remove_initial_delay);
-    shrinker.try_change(|plan| plan.chaos_ms = schedule_end_ms(plan).max(CHAOS_MS_MIN));
+    shrinker.try_change(|plan| plan.chaos_ms = schedule_end_ms(plan).max(CHAOS_PHASE_DURATION_MS_MIN));
 }
 
 /// Returns the first millisecond after the last operation has started and the last fault has ended.

@@ -8,16 +8,16 @@ use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 
-use crate::SINGLE_REGION;
-use crate::args::{BenchArgs, Mix};
+use crate::DEFAULT_SINGLE_REGION;
+use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
-use crate::report::{Report, WorkloadResult};
+use crate::report::{BenchReport, WorkloadResult};
 use crate::sessions::{self, LoginMode, SessionShape};
 use crate::targets::{ClientLibraryTarget, RequestTemplate};
-use crate::workload::{Workload, Zipf};
+use crate::workload::{Workload, ZipfDistribution};
 
 const SESSION_COUNT: usize = 60_000;
-const CONCURRENCY: u32 = 64;
+const CONCURRENT_REQUESTS: u32 = 64;
 const SESSION_SHAPE: SessionShape = SessionShape { attribute_count: 8, value_bytes: 64 };
 /// A cache size that fits about one fifth of the sessions.
 const SMALL_CACHE_BYTES: u64 = 24 << 20;
@@ -25,11 +25,11 @@ const DISK_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs the same create and read workload with the default cache size and with a cache that is too small for
 /// the sessions. Reports the ratios between the two runs.
-pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
+pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
     let in_memory = measure_creates_and_reads(args, "in memory", EngineSection::default(), report).await?;
     let small_cache = EngineSection { cache_bytes_max: SMALL_CACHE_BYTES, ..EngineSection::default() };
     let on_disk = measure_creates_and_reads(args, "four of five on disk", small_cache, report).await?;
-    let throughput_ratio = on_disk.created_per_s / in_memory.created_per_s;
+    let throughput_ratio = on_disk.sessions_created_per_s / in_memory.sessions_created_per_s;
     report.add_metric("sessions made a second, beyond the cache / within", throughput_ratio, "", "≥ 0.9");
     if let Some((disk_us, memory_us)) =
         on_disk.read_result.server_cpu_us.zip(in_memory.read_result.server_cpu_us)
@@ -49,8 +49,8 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     Ok(())
 }
 
-struct CacheRunResult {
-    created_per_s: f64,
+struct CreateAndReadResult {
+    sessions_created_per_s: f64,
     read_result: WorkloadResult,
     /// The peak size of the data directory while the sessions were created, in bytes.
     peak_disk_bytes: f64,
@@ -60,19 +60,22 @@ async fn measure_creates_and_reads(
     args: &BenchArgs,
     name: &str,
     engine: EngineSection,
-    report: &mut Report,
-) -> Result<CacheRunResult, CliError> {
-    let cluster =
-        BenchCluster::start_with_engine_config(args, SINGLE_REGION.map(String::from).to_vec(), engine)
-            .await?;
+    report: &mut BenchReport,
+) -> Result<CreateAndReadResult, CliError> {
+    let cluster = BenchCluster::start_with_engine_config(
+        args,
+        DEFAULT_SINGLE_REGION.map(String::from).to_vec(),
+        engine,
+    )
+    .await?;
     let client = cluster.connect_client(cluster.first_region()).await?;
     let started_at = host::now();
     let mut peak_bytes = 0;
-    let creation = sessions::create(
+    let creation = sessions::create_sessions(
         &client,
         SESSION_SHAPE,
         SESSION_COUNT,
-        CONCURRENCY as usize,
+        CONCURRENT_REQUESTS as usize,
         LoginMode::UserPerSession,
     );
     tokio::pin!(creation);
@@ -80,20 +83,20 @@ async fn measure_creates_and_reads(
         tokio::select! {
             ids = &mut creation => break ids?,
             () = tokio::time::sleep(DISK_SAMPLE_INTERVAL) => {
-                let statuses = cluster.node_statuses(&client, None).await?;
+                let statuses = cluster.fetch_node_statuses(&client, None).await?;
                 peak_bytes = peak_bytes.max(statuses.iter().map(|status| status.disk_bytes).sum::<u64>());
             }
         }
     };
-    let created_per_s = SESSION_COUNT as f64 / started_at.elapsed().as_secs_f64();
+    let sessions_created_per_s = SESSION_COUNT as f64 / started_at.elapsed().as_secs_f64();
     let load = Workload {
-        concurrency: CONCURRENCY,
+        concurrency: CONCURRENT_REQUESTS,
         // Warm up until checkpoints have written all newly created sessions.
-        warmup: args.warmup.max(2 * super::CHECKPOINT_WAIT),
-        ..Workload::new(args, Mix::READS, Arc::new(Zipf::new(SESSION_COUNT, 0.0)))
+        warmup_duration: args.warmup.max(2 * super::CHECKPOINT_WAIT),
+        ..Workload::new(args, RequestMix::READS_ONLY, Arc::new(ZipfDistribution::new(SESSION_COUNT, 0.0)))
     };
     let template =
-        RequestTemplate { session_ids: ids, shape: SESSION_SHAPE, durability: Durability::Buffered };
+        RequestTemplate { session_ids: ids, session_shape: SESSION_SHAPE, durability: Durability::Buffered };
     let measured = load.run(ClientLibraryTarget { client: client.clone(), template }, async || {
         cluster.total_cpu_us(&client).await
     });
@@ -101,5 +104,5 @@ async fn measure_creates_and_reads(
         WorkloadResult::new(&format!("read of any of {SESSION_COUNT} sessions, {name}"), &measured.await?);
     report.loads.push(read_result.clone());
     cluster.stop().await?;
-    Ok(CacheRunResult { created_per_s, read_result, peak_disk_bytes: peak_bytes as f64 })
+    Ok(CreateAndReadResult { sessions_created_per_s, read_result, peak_disk_bytes: peak_bytes as f64 })
 }

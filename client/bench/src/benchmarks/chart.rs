@@ -3,35 +3,35 @@
 
 use std::fmt::Write;
 
-const WIDTH: f64 = 860.0;
-const HEIGHT: f64 = 424.0;
+const CHART_WIDTH_PX: f64 = 860.0;
+const CHART_HEIGHT_PX: f64 = 424.0;
 /// The space to the left of the plot area, for the axis labels, in pixels.
-const MARGIN_LEFT: f64 = 64.0;
-const MARGIN_RIGHT: f64 = 16.0;
-const MARGIN_TOP: f64 = 64.0;
-const MARGIN_BOTTOM: f64 = 84.0;
+const MARGIN_LEFT_PX: f64 = 64.0;
+const MARGIN_RIGHT_PX: f64 = 16.0;
+const MARGIN_TOP_PX: f64 = 64.0;
+const MARGIN_BOTTOM_PX: f64 = 84.0;
 /// The number of text rows below the chart for the names of the benchmark's phases. A name that would overlap
 /// another moves down a row.
 const PHASE_LABEL_ROWS: usize = 4;
-const LABEL_ROW_HEIGHT: f64 = 15.0;
-const LETTER_WIDTH: f64 = 8.0;
-const MIB: f64 = (1 << 20) as f64;
-const GRID_INTERVALS: f64 = 5.0;
+const LABEL_ROW_HEIGHT_PX: f64 = 15.0;
+const LETTER_WIDTH_PX: f64 = 8.0;
+const BYTES_PER_MIB: f64 = (1 << 20) as f64;
+const Y_AXIS_INTERVAL_COUNT: f64 = 5.0;
 
 /// The memory and disk usage at one point in time.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sample {
+pub(super) struct UsageSample {
     /// The time since the benchmark started, in seconds.
     pub(super) elapsed_s: f64,
     /// The resident memory of the node process, in bytes.
-    pub(super) process_bytes: u64,
+    pub(super) resident_memory_bytes: u64,
     /// The size of the node's data directory, in bytes.
     pub(super) disk_bytes: u64,
 }
 
 /// A stage of the benchmark, which the chart marks with a labeled vertical line.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Phase {
+pub(super) struct BenchmarkPhase {
     /// The phase's one-word label in the chart.
     pub(super) name: &'static str,
     /// The time at which the phase began, in seconds since the benchmark started.
@@ -39,68 +39,71 @@ pub(super) struct Phase {
 }
 
 /// A line in the chart: its legend label, its color, and a function that returns its value for a sample.
-type Series = (&'static str, &'static str, fn(&Sample) -> u64);
+type ChartSeries = (&'static str, &'static str, fn(&UsageSample) -> u64);
 
 /// The ranges of the two axes, used to convert values to pixel coordinates.
 struct AxisScale {
-    seconds_max: f64,
-    mib_max: f64,
+    x_axis_max_s: f64,
+    y_axis_max_mib: f64,
 }
 
 impl AxisScale {
     fn x_coordinate(&self, elapsed_s: f64) -> f64 {
-        MARGIN_LEFT + (WIDTH - MARGIN_LEFT - MARGIN_RIGHT) * elapsed_s / self.seconds_max
+        MARGIN_LEFT_PX + (CHART_WIDTH_PX - MARGIN_LEFT_PX - MARGIN_RIGHT_PX) * elapsed_s / self.x_axis_max_s
     }
 
     fn y_coordinate(&self, mib: f64) -> f64 {
-        HEIGHT - MARGIN_BOTTOM - (HEIGHT - MARGIN_TOP - MARGIN_BOTTOM) * mib / self.mib_max
+        CHART_HEIGHT_PX
+            - MARGIN_BOTTOM_PX
+            - (CHART_HEIGHT_PX - MARGIN_TOP_PX - MARGIN_BOTTOM_PX) * mib / self.y_axis_max_mib
     }
 }
 
 /// Renders an SVG chart of memory and disk usage over time, with a vertical line at the start of each
 /// benchmark phase.
-pub(super) fn render_svg(title: &str, samples: &[Sample], phases: &[Phase]) -> String {
-    let highest = samples.iter().map(|it| it.process_bytes.max(it.disk_bytes)).max().unwrap_or_default();
+pub(super) fn render_svg(title: &str, samples: &[UsageSample], phases: &[BenchmarkPhase]) -> String {
+    let highest =
+        samples.iter().map(|it| it.resident_memory_bytes.max(it.disk_bytes)).max().unwrap_or_default();
     let scale = AxisScale {
-        seconds_max: samples.last().map_or(1.0, |last| last.elapsed_s).max(1.0),
-        mib_max: round_up_axis_limit(highest as f64 / MIB),
+        x_axis_max_s: samples.last().map_or(1.0, |last| last.elapsed_s).max(1.0),
+        y_axis_max_mib: round_up_axis_limit(highest as f64 / BYTES_PER_MIB),
     };
     let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" \
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {CHART_WIDTH_PX} {CHART_HEIGHT_PX}\" role=\"img\" \
          font-family=\"system-ui, sans-serif\" font-size=\"13\">\n<title>{0}</title>\n\
          <rect width=\"100%\" height=\"100%\" fill=\"#ffffff\"/>\n\
-         <text x=\"{MARGIN_LEFT}\" y=\"22\" font-size=\"16\" font-weight=\"600\" fill=\"#1b1f24\">{0}</text>\n",
+         <text x=\"{MARGIN_LEFT_PX}\" y=\"22\" font-size=\"16\" font-weight=\"600\" fill=\"#1b1f24\">{0}</text>\n",
         escape_xml(title)
     );
     let mut push_line = |line: String| {
         // Writing to a string does not fail.
         let _ = writeln!(svg, "{line}");
     };
-    for line in 0..=GRID_INTERVALS as u32 {
-        let mib = scale.mib_max * f64::from(line) / GRID_INTERVALS;
+    for line in 0..=Y_AXIS_INTERVAL_COUNT as u32 {
+        let mib = scale.y_axis_max_mib * f64::from(line) / Y_AXIS_INTERVAL_COUNT;
         let y = scale.y_coordinate(mib);
         push_line(format!(
-            "<path d=\"M{MARGIN_LEFT} {y:.1}H{:.1}\" stroke=\"#d0d7de\"/><text x=\"{:.1}\" y=\"{:.1}\" \
+            "<path d=\"M{MARGIN_LEFT_PX} {y:.1}H{:.1}\" stroke=\"#d0d7de\"/><text x=\"{:.1}\" y=\"{:.1}\" \
              text-anchor=\"end\" fill=\"#57606a\">{mib:.0}</text>",
-            WIDTH - MARGIN_RIGHT,
-            MARGIN_LEFT - 8.0,
+            CHART_WIDTH_PX - MARGIN_RIGHT_PX,
+            MARGIN_LEFT_PX - 8.0,
             y + 4.0
         ));
     }
     push_line(format!(
         "<text x=\"{:.1}\" y=\"{}\" text-anchor=\"end\" fill=\"#57606a\">MiB</text>",
-        MARGIN_LEFT - 8.0,
-        MARGIN_TOP - 12.0
+        MARGIN_LEFT_PX - 8.0,
+        MARGIN_TOP_PX - 12.0
     ));
     // For each row, the x coordinate at which its last label ends.
     let mut row_ends = [f64::MIN; PHASE_LABEL_ROWS];
     for phase in phases {
         let x = scale.x_coordinate(phase.start_s);
         let row = row_ends.iter().position(|end| *end < x).unwrap_or_default();
-        row_ends[row] = x + LETTER_WIDTH * phase.name.len() as f64;
-        let y = HEIGHT - MARGIN_BOTTOM + LABEL_ROW_HEIGHT * (row + 1) as f64;
+        row_ends[row] = x + LETTER_WIDTH_PX * phase.name.len() as f64;
+        let y = CHART_HEIGHT_PX - MARGIN_BOTTOM_PX + LABEL_ROW_HEIGHT_PX * (row + 1) as f64;
         push_line(format!(
-            "<path d=\"M{x:.1} {MARGIN_TOP}V{:.1}\" stroke=\"#8c959f\" stroke-dasharray=\"3 3\"/><text x=\"{:.1}\" \
+            "<path d=\"M{x:.1} {MARGIN_TOP_PX}V{:.1}\" stroke=\"#8c959f\" stroke-dasharray=\"3 3\"/><text x=\"{:.1}\" \
              y=\"{:.1}\" fill=\"#57606a\">{}</text>",
             y,
             x + 4.0,
@@ -108,16 +111,16 @@ pub(super) fn render_svg(title: &str, samples: &[Sample], phases: &[Phase]) -> S
             escape_xml(phase.name)
         ));
     }
-    let series: [Series; 2] = [
-        ("process memory", "#0969da", |sample| sample.process_bytes),
+    let series: [ChartSeries; 2] = [
+        ("process memory", "#0969da", |sample| sample.resident_memory_bytes),
         ("data directory", "#bc4c00", |sample| sample.disk_bytes),
     ];
-    for ((name, color, value_of), x) in series.into_iter().zip([MARGIN_LEFT, MARGIN_LEFT + 190.0]) {
+    for ((name, color, value_of), x) in series.into_iter().zip([MARGIN_LEFT_PX, MARGIN_LEFT_PX + 190.0]) {
         let points = samples.iter().map(|it| {
             format!(
                 "{:.1},{:.1}",
                 scale.x_coordinate(it.elapsed_s),
-                scale.y_coordinate(value_of(it) as f64 / MIB)
+                scale.y_coordinate(value_of(it) as f64 / BYTES_PER_MIB)
             )
         });
         let points: Vec<String> = points.collect();
@@ -133,9 +136,9 @@ pub(super) fn render_svg(title: &str, samples: &[Sample], phases: &[Phase]) -> S
     }
     push_line(format!(
         "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\" fill=\"#57606a\">{:.0} s</text>",
-        WIDTH - MARGIN_RIGHT,
-        HEIGHT - 6.0,
-        scale.seconds_max
+        CHART_WIDTH_PX - MARGIN_RIGHT_PX,
+        CHART_HEIGHT_PX - 6.0,
+        scale.x_axis_max_s
     ));
     svg + "</svg>\n"
 }
@@ -156,10 +159,13 @@ mod tests {
 
     #[test]
     fn all_samples_are_inside_the_plot_area() {
-        let sample =
-            |elapsed_s, mib: u64| Sample { elapsed_s, process_bytes: mib << 20, disk_bytes: mib << 19 };
+        let sample = |elapsed_s, mib: u64| UsageSample {
+            elapsed_s,
+            resident_memory_bytes: mib << 20,
+            disk_bytes: mib << 19,
+        };
         let samples = [sample(0.0, 100), sample(30.0, 1_900), sample(60.0, 300)];
-        let svg = render_svg("a < b & c", &samples, &[Phase { name: "made", start_s: 0.0 }]);
+        let svg = render_svg("a < b & c", &samples, &[BenchmarkPhase { name: "made", start_s: 0.0 }]);
         assert!(svg.contains("<title>a &lt; b &amp; c</title>") && svg.contains(">2000</text>"));
         let points = svg.split("points=\"").skip(1).map(|rest| rest.split('"').next().unwrap());
         for point in points.flat_map(|points| points.split(' ')) {
@@ -167,8 +173,8 @@ mod tests {
             let x: f64 = x.parse().unwrap();
             let y: f64 = y.parse().unwrap();
             assert!(
-                (MARGIN_LEFT..=WIDTH - MARGIN_RIGHT).contains(&x)
-                    && (MARGIN_TOP..=HEIGHT - MARGIN_BOTTOM).contains(&y),
+                (MARGIN_LEFT_PX..=CHART_WIDTH_PX - MARGIN_RIGHT_PX).contains(&x)
+                    && (MARGIN_TOP_PX..=CHART_HEIGHT_PX - MARGIN_BOTTOM_PX).contains(&y),
                 "{point}"
             );
         }
@@ -176,8 +182,9 @@ mod tests {
 
     #[test]
     fn labels_of_short_phases_do_not_overlap() {
-        let samples = [Sample { elapsed_s: 1_000.0, process_bytes: 1, disk_bytes: 1 }];
-        let phases = ["made", "read", "changed", "restart"].map(|name| Phase { name, start_s: 500.0 });
+        let samples = [UsageSample { elapsed_s: 1_000.0, resident_memory_bytes: 1, disk_bytes: 1 }];
+        let phases =
+            ["made", "read", "changed", "restart"].map(|name| BenchmarkPhase { name, start_s: 500.0 });
         let svg = render_svg("", &samples, &phases);
         let y_positions: std::collections::BTreeSet<&str> = phases
             .iter()

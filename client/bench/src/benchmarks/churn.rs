@@ -4,45 +4,59 @@ use std::time::Duration;
 
 use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 
-use crate::SINGLE_REGION;
+use crate::DEFAULT_SINGLE_REGION;
 use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
-use crate::report::Report;
+use crate::report::BenchReport;
 use crate::sessions::{self, SessionShape};
 
 const SESSIONS_PER_ROUND: usize = 10_000;
-const CONCURRENCY: usize = 64;
+const CONCURRENT_REQUESTS: usize = 64;
 /// How long after its creation each session expires.
 const SESSION_LIFETIME: Duration = Duration::from_secs(5);
-const REMOVAL_MARGIN_MS: u64 = 1_000;
-const SWEEP_INTERVAL_MS: u64 = 2_000;
-const ROUNDS: usize = 18;
+const DELETE_AFTER_EXPIRY_MS: u64 = 1_000;
+const EXPIRY_SWEEP_INTERVAL_MS: u64 = 2_000;
+const CHURN_ROUNDS: usize = 18;
 /// The number of initial rounds that are excluded from the memory growth measurement. Memory grows during
 /// these rounds while the node fills its fixed-size buffers for recent log entries and change feed events.
 const WARMUP_ROUNDS: usize = 9;
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Measures memory growth over several rounds. In each round, the same users log in and their sessions
 /// expire.
-pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) -> Result<(), CliError> {
+pub(crate) async fn run(
+    args: &BenchArgs,
+    progress: &ProgressSpinner,
+    report: &mut BenchReport,
+) -> Result<(), CliError> {
     let engine = EngineSection {
-        removal_margin_ms: Some(REMOVAL_MARGIN_MS),
-        sweep_interval_ms: Some(SWEEP_INTERVAL_MS),
+        removal_margin_ms: Some(DELETE_AFTER_EXPIRY_MS),
+        sweep_interval_ms: Some(EXPIRY_SWEEP_INTERVAL_MS),
         ..EngineSection::default()
     };
-    let cluster =
-        BenchCluster::start_with_engine_config(args, SINGLE_REGION.map(String::from).to_vec(), engine)
-            .await?;
+    let cluster = BenchCluster::start_with_engine_config(
+        args,
+        DEFAULT_SINGLE_REGION.map(String::from).to_vec(),
+        engine,
+    )
+    .await?;
     let client = cluster.connect_client(cluster.first_region()).await?;
     let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
-    let mut resident_bytes_by_round = Vec::with_capacity(ROUNDS);
-    for round in 1..=ROUNDS {
-        progress.set_step(format!("session churn, round {round} of {ROUNDS}"));
-        sessions::create_expiring(&client, shape, SESSIONS_PER_ROUND, CONCURRENCY, SESSION_LIFETIME).await?;
-        while !cluster.has_only_principal_records(&client, SESSIONS_PER_ROUND).await? {
-            tokio::time::sleep(POLL_INTERVAL).await;
+    let mut resident_bytes_by_round = Vec::with_capacity(CHURN_ROUNDS);
+    for round in 1..=CHURN_ROUNDS {
+        progress.set_message(format!("session churn, round {round} of {CHURN_ROUNDS}"));
+        sessions::create_expiring_sessions(
+            &client,
+            shape,
+            SESSIONS_PER_ROUND,
+            CONCURRENT_REQUESTS,
+            SESSION_LIFETIME,
+        )
+        .await?;
+        while !cluster.are_all_sessions_deleted(&client, SESSIONS_PER_ROUND).await? {
+            tokio::time::sleep(DELETION_POLL_INTERVAL).await;
         }
         resident_bytes_by_round.extend(cluster.total_resident_bytes().await);
     }
@@ -52,9 +66,10 @@ pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Repo
     {
         let first = *first as f64;
         let last = *last as f64;
-        let expired_sessions = ((ROUNDS - WARMUP_ROUNDS) * SESSIONS_PER_ROUND) as f64;
-        let metric_name =
-            format!("memory after {ROUNDS} rounds of sessions that come and go / after {WARMUP_ROUNDS}");
+        let expired_sessions = ((CHURN_ROUNDS - WARMUP_ROUNDS) * SESSIONS_PER_ROUND) as f64;
+        let metric_name = format!(
+            "memory after {CHURN_ROUNDS} rounds of sessions that come and go / after {WARMUP_ROUNDS}"
+        );
         report.add_metric(&metric_name, last / first.max(1.0), "", "≤ 1");
         report.add_metric(
             "  growth for each session that is gone",

@@ -9,22 +9,23 @@ use sojourn_client::cluster_types::GetStatusResponse;
 use sojourn_client::{Changes, Client, SessionId};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 
 use super::touches;
-use crate::args::{BenchArgs, Part};
+use crate::args::{BenchArgs, BenchmarkKind};
 use crate::bench_cluster::BenchCluster;
-use crate::report::Report;
-use crate::sessions::{self, LoginMode, NAMESPACE, SessionShape};
+use crate::report::BenchReport;
+use crate::sessions::{self, BENCH_NAMESPACE, LoginMode, SessionShape};
 use crate::workload::new_latency_histogram;
 
 /// The benchmarks that require at least two regions.
-pub(crate) const PARTS: [Part; 3] = [Part::Bytes, Part::Touches, Part::Convergence];
+pub(crate) const CROSS_REGION_BENCHMARKS: [BenchmarkKind; 3] =
+    [BenchmarkKind::Bytes, BenchmarkKind::Touches, BenchmarkKind::Convergence];
 
 const SESSION_COUNT: usize = 1_000;
-const CONCURRENCY: usize = 64;
+const CONCURRENT_REQUESTS: usize = 64;
 /// The size of the attribute value in each write, in bytes.
-const VALUE_BYTES: usize = 20;
+const ATTRIBUTE_VALUE_BYTES: usize = 20;
 const ATTRIBUTE_NAME: &str = "f0";
 /// The number of sequential writes used to measure traffic without batching.
 const UNBATCHED_WRITE_COUNT: usize = 100;
@@ -47,8 +48,8 @@ pub(crate) struct CrossRegionBenchmarks<'a> {
     cluster: &'a BenchCluster,
     args: &'a BenchArgs,
     writer_client: Client,
-    remote_client: Client,
-    sessions: Arc<[SessionId]>,
+    remote_region_client: Client,
+    session_ids: Arc<[SessionId]>,
 }
 
 impl<'a> CrossRegionBenchmarks<'a> {
@@ -60,31 +61,36 @@ impl<'a> CrossRegionBenchmarks<'a> {
             ));
         };
         let writer_client = cluster.connect_client(cluster.first_region()).await?;
-        let remote_client = cluster.connect_client(remote_region).await?;
+        let remote_region_client = cluster.connect_client(remote_region).await?;
         let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
-        let sessions =
-            sessions::create(&writer_client, shape, SESSION_COUNT, CONCURRENCY, LoginMode::UserPerSession)
-                .await?;
-        let benchmarks = Self { cluster, args, writer_client, remote_client, sessions };
+        let session_ids = sessions::create_sessions(
+            &writer_client,
+            shape,
+            SESSION_COUNT,
+            CONCURRENT_REQUESTS,
+            LoginMode::UserPerSession,
+        )
+        .await?;
+        let benchmarks = Self { cluster, args, writer_client, remote_region_client, session_ids };
         benchmarks.wait_for_replication().await?;
         Ok(benchmarks)
     }
 
     /// Runs the cross-region benchmarks that the command line selects.
-    pub(crate) async fn run(&self, progress: &Progress, report: &mut Report) {
-        if self.args.wants(&[Part::Convergence]) {
+    pub(crate) async fn run(&self, progress: &ProgressSpinner, report: &mut BenchReport) {
+        if self.args.selects_any(&[BenchmarkKind::Convergence]) {
             let title = "cross-region replication lag";
             report
                 .run_benchmark(progress, title, async |report| self.measure_replication_lag(report).await)
                 .await;
         }
-        if self.args.wants(&[Part::Bytes]) {
+        if self.args.selects_any(&[BenchmarkKind::Bytes]) {
             let title = "cross-region traffic per changed attribute";
             report
                 .run_benchmark(progress, title, async |report| self.measure_write_traffic(report).await)
                 .await;
         }
-        if self.args.wants(&[Part::Touches]) {
+        if self.args.selects_any(&[BenchmarkKind::Touches]) {
             let title = "cross-region traffic per touch";
             report.run_benchmark(progress, title, async |report| touches::run(self, report).await).await;
         }
@@ -107,17 +113,18 @@ impl<'a> CrossRegionBenchmarks<'a> {
 
     /// Measures the cross-region traffic while there are no writes, in bytes per second.
     pub(super) async fn measure_idle_bytes_per_s(&self) -> Result<f64, CliError> {
-        let before = self.sent_bytes().await?;
+        let before = self.cross_region_sent_bytes().await?;
         tokio::time::sleep(IDLE_MEASUREMENT_DURATION).await;
-        Ok((self.sent_bytes().await? - before) / IDLE_MEASUREMENT_DURATION.as_secs_f64())
+        Ok((self.cross_region_sent_bytes().await? - before) / IDLE_MEASUREMENT_DURATION.as_secs_f64())
     }
 
-    async fn measure_write_traffic(&self, report: &mut Report) -> Result<(), CliError> {
-        let cpu_before = self.remote_cpu_us().await?;
+    async fn measure_write_traffic(&self, report: &mut BenchReport) -> Result<(), CliError> {
+        let cpu_before = self.remote_nodes_cpu_us().await?;
         let started = host::now();
         let idle_per_s = self.measure_idle_bytes_per_s().await?;
         let remote_regions = self.remote_region_count();
-        let idle_cpu_per_s = (self.remote_cpu_us().await? - cpu_before) / started.elapsed().as_secs_f64();
+        let idle_cpu_per_s =
+            (self.remote_nodes_cpu_us().await? - cpu_before) / started.elapsed().as_secs_f64();
         let unbatched =
             self.measure_sequential_bytes_per_write(idle_per_s, UNBATCHED_WRITE_COUNT, async |number| {
                 self.write_attribute(number).await?;
@@ -126,11 +133,11 @@ impl<'a> CrossRegionBenchmarks<'a> {
             });
         let unbatched = unbatched.await? / remote_regions;
         report.add_metric("bytes of one changed field, alone", unbatched, "bytes a remote region", "≤ 64");
-        let cpu_before = self.remote_cpu_us().await?;
+        let cpu_before = self.remote_nodes_cpu_us().await?;
         let started = host::now();
         let batched = self.measure_batched_bytes_per_write(idle_per_s).await? / remote_regions;
         let cpu_us =
-            self.remote_cpu_us().await? - cpu_before - idle_cpu_per_s * started.elapsed().as_secs_f64();
+            self.remote_nodes_cpu_us().await? - cpu_before - idle_cpu_per_s * started.elapsed().as_secs_f64();
         report.add_metric("bytes of one changed field, in a batch", batched, "bytes a remote region", "≤ 45");
         let replicas = remote_regions * f64::from(self.args.nodes);
         report.add_metric(
@@ -151,49 +158,53 @@ impl<'a> CrossRegionBenchmarks<'a> {
         writes: usize,
         write: impl AsyncFn(usize) -> Result<(), CliError>,
     ) -> Result<f64, CliError> {
-        let before = self.sent_bytes().await?;
+        let before = self.cross_region_sent_bytes().await?;
         let started = host::now();
         for number in 0..writes {
             write(number).await?;
         }
         self.wait_for_replication().await?;
-        let sent = self.sent_bytes().await? - before - idle_bytes_per_s * started.elapsed().as_secs_f64();
+        let sent = self.cross_region_sent_bytes().await?
+            - before
+            - idle_bytes_per_s * started.elapsed().as_secs_f64();
         Ok(sent / writes as f64)
     }
 
     async fn measure_batched_bytes_per_write(&self, idle_bytes_per_s: f64) -> Result<f64, CliError> {
-        let before = self.sent_bytes().await?;
+        let before = self.cross_region_sent_bytes().await?;
         let started = host::now();
         let write = |number| self.write_attribute(number);
         stream::iter(0..BATCHED_WRITE_COUNT)
             .map(write)
-            .buffer_unordered(CONCURRENCY)
+            .buffer_unordered(CONCURRENT_REQUESTS)
             .try_collect::<Vec<()>>()
             .await?;
         self.wait_for_replication().await?;
-        let sent = self.sent_bytes().await? - before - idle_bytes_per_s * started.elapsed().as_secs_f64();
+        let sent = self.cross_region_sent_bytes().await?
+            - before
+            - idle_bytes_per_s * started.elapsed().as_secs_f64();
         Ok(sent / BATCHED_WRITE_COUNT as f64)
     }
 
     async fn write_attribute(&self, number: usize) -> Result<(), CliError> {
-        let id = &self.sessions[number % self.sessions.len()];
+        let id = &self.session_ids[number % self.session_ids.len()];
         self.writer_client
-            .update(NAMESPACE, id, Changes::new().set(ATTRIBUTE_NAME, numbered_value(number)))
+            .update(BENCH_NAMESPACE, id, Changes::new().set(ATTRIBUTE_NAME, unique_attribute_value(number)))
             .await?;
         Ok(())
     }
 
     /// Returns the total bytes that the region that receives the writes has sent to other regions, excluding
     /// TLS overhead.
-    pub(super) async fn sent_bytes(&self) -> Result<f64, CliError> {
+    pub(super) async fn cross_region_sent_bytes(&self) -> Result<f64, CliError> {
         let statuses =
-            self.cluster.node_statuses(&self.writer_client, Some(self.cluster.first_region())).await?;
+            self.cluster.fetch_node_statuses(&self.writer_client, Some(self.cluster.first_region())).await?;
         Ok(statuses.iter().map(|status| status.wan_sent_bytes_total).sum::<u64>() as f64)
     }
 
     /// Returns the total CPU time of all nodes outside the region that receives the writes, in microseconds.
-    async fn remote_cpu_us(&self) -> Result<f64, CliError> {
-        let all = self.cluster.node_statuses(&self.writer_client, None).await?;
+    async fn remote_nodes_cpu_us(&self) -> Result<f64, CliError> {
+        let all = self.cluster.fetch_node_statuses(&self.writer_client, None).await?;
         let is_remote = |status: &&GetStatusResponse| {
             status.node.as_ref().is_some_and(|node| node.region != self.cluster.first_region())
         };
@@ -204,7 +215,7 @@ impl<'a> CrossRegionBenchmarks<'a> {
     pub(super) async fn wait_for_replication(&self) -> Result<(), CliError> {
         let started = host::now();
         while started.elapsed() < REPLICATION_TIMEOUT {
-            let statuses = self.cluster.node_statuses(&self.writer_client, None).await?;
+            let statuses = self.cluster.fetch_node_statuses(&self.writer_client, None).await?;
             let mut peers = statuses.iter().flat_map(|status| &status.peers);
             if peers.all(|peer| peer.lag_entries == 0) {
                 return Ok(());
@@ -212,12 +223,12 @@ impl<'a> CrossRegionBenchmarks<'a> {
             tokio::time::sleep(self.args.wan.max(UNBATCHED_WRITE_INTERVAL)).await;
         }
         let limit = REPLICATION_TIMEOUT.as_secs();
-        Err(CliError::Failed(format!("replication did not catch up within {limit} s")))
+        Err(CliError::Other(format!("replication did not catch up within {limit} s")))
     }
 
-    async fn measure_replication_lag(&self, report: &mut Report) -> Result<(), CliError> {
+    async fn measure_replication_lag(&self, report: &mut BenchReport) -> Result<(), CliError> {
         let mut delays_us = new_latency_histogram()
-            .map_err(|error| CliError::Failed(format!("cannot create a histogram: {error}")))?;
+            .map_err(|error| CliError::Other(format!("cannot create a histogram: {error}")))?;
         for number in 0..self.args.convergence_samples as usize {
             let delay = self.measure_time_until_visible(number).await?;
             delays_us.saturating_record(u64::try_from(delay.as_micros()).unwrap_or(u64::MAX));
@@ -236,14 +247,16 @@ impl<'a> CrossRegionBenchmarks<'a> {
 
     /// Sends one write and returns the time until a plain read in the remote region returns its value.
     async fn measure_time_until_visible(&self, number: usize) -> Result<Duration, CliError> {
-        let id = &self.sessions[number % self.sessions.len()];
+        let id = &self.session_ids[number % self.session_ids.len()];
         // The offset keeps this value distinct from all values that the traffic benchmark writes.
-        let marker = numbered_value(BATCHED_WRITE_COUNT + UNBATCHED_WRITE_COUNT + number);
+        let marker = unique_attribute_value(BATCHED_WRITE_COUNT + UNBATCHED_WRITE_COUNT + number);
         let sent_at = host::now();
-        self.writer_client.update(NAMESPACE, id, Changes::new().set(ATTRIBUTE_NAME, marker.clone())).await?;
+        self.writer_client
+            .update(BENCH_NAMESPACE, id, Changes::new().set(ATTRIBUTE_NAME, marker.clone()))
+            .await?;
         tokio::time::sleep_until(sent_at + self.args.wan.saturating_sub(POLL_LEAD_TIME)).await;
         while sent_at.elapsed() < REPLICATION_TIMEOUT {
-            let read = match self.remote_client.get(NAMESPACE, id).await {
+            let read = match self.remote_region_client.get(BENCH_NAMESPACE, id).await {
                 Ok(read) => read,
                 // The session itself may not have replicated yet.
                 Err(error) if error.is_gone() || error.is_retryable() => continue,
@@ -259,12 +272,12 @@ impl<'a> CrossRegionBenchmarks<'a> {
             }
         }
         let limit = REPLICATION_TIMEOUT.as_secs();
-        Err(CliError::Failed(format!("a write was not visible in the other region within {limit} s")))
+        Err(CliError::Other(format!("a write was not visible in the other region within {limit} s")))
     }
 }
 
-fn numbered_value(number: usize) -> Bytes {
-    let mut value = [0x61; VALUE_BYTES];
+fn unique_attribute_value(number: usize) -> Bytes {
+    let mut value = [0x61; ATTRIBUTE_VALUE_BYTES];
     for (byte, digit) in value.iter_mut().zip((number as u64).to_le_bytes()) {
         *byte = digit;
     }

@@ -4,33 +4,42 @@ use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
 
 use super::CHECKPOINT_WAIT;
-use super::redis::{Persistence, RedisServer};
-use crate::SINGLE_REGION;
+use super::redis::{RedisPersistence, RedisServer};
+use crate::DEFAULT_SINGLE_REGION;
 use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
 use crate::procfs;
-use crate::report::Report;
+use crate::report::BenchReport;
 use crate::sessions::{self, LoginMode, SessionShape};
 
-const SESSIONS_MIN: u32 = 100_000;
+const SESSION_COUNT_MIN: u32 = 100_000;
 /// A cache size so large that no session is evicted.
 pub(super) const UNLIMITED_CACHE_BYTES: u64 = 1 << 40;
 
 /// Loads the same sessions into a new node and a new Redis server, and reports each process's resident memory
 /// per session.
-pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
+pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
     let engine = EngineSection { cache_bytes_max: UNLIMITED_CACHE_BYTES, ..EngineSection::default() };
-    let cluster =
-        BenchCluster::start_with_engine_config(args, SINGLE_REGION.map(String::from).to_vec(), engine)
-            .await?;
+    let cluster = BenchCluster::start_with_engine_config(
+        args,
+        DEFAULT_SINGLE_REGION.map(String::from).to_vec(),
+        engine,
+    )
+    .await?;
     let client = cluster.connect_client(cluster.first_region()).await?;
-    let count = args.sessions.max(SESSIONS_MIN);
+    let count = args.sessions.max(SESSION_COUNT_MIN);
     let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
-    sessions::create(&client, shape, count as usize, args.callers as usize, LoginMode::UserPerSession)
-        .await?;
-    let redis = RedisServer::start(cluster.state(), Persistence::None).await?;
+    sessions::create_sessions(
+        &client,
+        shape,
+        count as usize,
+        args.callers as usize,
+        LoginMode::UserPerSession,
+    )
+    .await?;
+    let redis = RedisServer::start(cluster.state(), RedisPersistence::Disabled).await?;
     if let Some(redis) = &redis {
-        redis.populate(count, shape).await?;
+        redis.populate_sessions(count, shape).await?;
     }
     // Wait until checkpoints have written all newly created sessions.
     tokio::time::sleep(3 * CHECKPOINT_WAIT).await;
@@ -43,7 +52,7 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
             "",
         );
         if let Some(redis) =
-            redis.and_then(|redis| redis.process_stat(procfs::resident_bytes)).map(per_session)
+            redis.and_then(|redis| redis.read_process_stat(procfs::resident_memory_bytes)).map(per_session)
         {
             report.add_metric("  the same of Redis", redis, "bytes", "");
             report.add_metric("  ratio", node_bytes / redis, "", "≤ 1");

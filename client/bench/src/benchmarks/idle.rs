@@ -4,33 +4,33 @@ use std::time::Duration;
 
 use sojourn_toolkit::error::CliError;
 
-use super::scrape::sent_bytes;
+use super::scrape::scrape_sent_bytes;
 use crate::bench_cluster::BenchCluster;
 use crate::procfs;
 
 /// How long to wait for a node's background work to finish before measuring. In this time, the node writes
 /// changed records to its database, and runs two rounds of removing the version vector entries that earlier
 /// restarts left behind.
-const QUIESCE_WAIT: Duration = Duration::from_secs(25);
+const WAIT_BEFORE_MEASUREMENT: Duration = Duration::from_secs(25);
 const MEASUREMENT_DURATION: Duration = Duration::from_secs(20);
 
 /// The resource usage of an idle node, averaged over all nodes.
-pub(super) struct IdleUsage {
+pub(super) struct IdleResourceUsage {
     pub(super) gossip_bytes_per_s: f64,
     pub(super) cpu_percent: f64,
 }
 
-impl IdleUsage {
+impl IdleResourceUsage {
     pub(super) async fn measure(cluster: &BenchCluster) -> Result<Self, CliError> {
-        tokio::time::sleep(QUIESCE_WAIT).await;
+        tokio::time::sleep(WAIT_BEFORE_MEASUREMENT).await;
         // Scraping metrics uses CPU time, so it happens outside the interval in which CPU time is measured.
-        let gossip_bytes = sent_bytes(cluster, "gossip").await?;
+        let gossip_bytes = scrape_sent_bytes(cluster, "gossip").await?;
         let started_at = sojourn_toolkit::host::now();
-        let cpu_us = require_process_stat_sum(cluster, procfs::cpu_us).await?;
+        let cpu_us = sum_process_stat_or_fail(cluster, procfs::cpu_time_us).await?;
         tokio::time::sleep(MEASUREMENT_DURATION).await;
-        let cpu_us = require_process_stat_sum(cluster, procfs::cpu_us).await? - cpu_us;
+        let cpu_us = sum_process_stat_or_fail(cluster, procfs::cpu_time_us).await? - cpu_us;
         let elapsed = started_at.elapsed();
-        let gossip_bytes = sent_bytes(cluster, "gossip").await? - gossip_bytes;
+        let gossip_bytes = scrape_sent_bytes(cluster, "gossip").await? - gossip_bytes;
         let nodes = cluster.state().nodes.len() as f64;
         Ok(Self {
             gossip_bytes_per_s: gossip_bytes / elapsed.as_secs_f64() / nodes,
@@ -40,7 +40,7 @@ impl IdleUsage {
 }
 
 /// Sums a `/proc` statistic over all node processes, and fails if the statistic is unavailable.
-pub(super) async fn require_process_stat_sum(
+pub(super) async fn sum_process_stat_or_fail(
     cluster: &BenchCluster,
     read_stat: fn(u32) -> Option<u64>,
 ) -> Result<f64, CliError> {
@@ -48,5 +48,5 @@ pub(super) async fn require_process_stat_sum(
 }
 
 pub(super) fn procfs_unavailable_error() -> CliError {
-    CliError::Failed("this benchmark requires running nodes and the Linux /proc file system".into())
+    CliError::Other("this benchmark requires running nodes and the Linux /proc file system".into())
 }

@@ -10,28 +10,28 @@ use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
 
 use super::CHECKPOINT_WAIT;
-use crate::SINGLE_REGION;
-use crate::args::{BenchArgs, Mix};
+use crate::DEFAULT_SINGLE_REGION;
+use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
-use crate::report::{Report, WorkloadResult};
-use crate::sessions::{self, LoginMode, NAMESPACE, SessionShape};
-use crate::workload::{Operation, OperationKind, Workload, WorkloadTarget, Zipf};
+use crate::report::{BenchReport, WorkloadResult};
+use crate::sessions::{self, BENCH_NAMESPACE, LoginMode, SessionShape};
+use crate::workload::{Operation, OperationKind, Workload, WorkloadTarget, ZipfDistribution};
 
 const SESSION_COUNT: usize = 2_000;
 /// A cache size that lets all large sessions stay in memory until the node next writes changed records to its
 /// database.
-const CACHE_BYTES: u64 = 512 << 20;
-const CONCURRENCY: u32 = 64;
+const NODE_CACHE_BYTES: u64 = 512 << 20;
+const CONCURRENT_REQUESTS: u32 = 64;
 /// The minimum duration of the write workload. It is long enough for the node's periodic database writes
 /// (checkpoints) to reach their steady-state frequency.
-const WRITE_DURATION_MIN: Duration = Duration::from_secs(40);
+const WRITE_WORKLOAD_DURATION_MIN: Duration = Duration::from_secs(40);
 /// The name of the extra attribute that the workloads read and write.
 const ATTRIBUTE_NAME: &str = "step";
-const VALUE_BYTES: usize = 20;
+const ATTRIBUTE_VALUE_BYTES: usize = 20;
 
 /// Measures the cost per request for typical sessions, large sessions and sessions with many attributes, each
 /// in a separate cluster. Reports the costs relative to typical sessions.
-pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
+pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
     let typical = measure_request_costs(args, "session of 8 attributes, 0.5 KB", (8, 64), report).await?;
     let large = measure_request_costs(args, "session of 8 attributes, 50 KB", (8, 6_400), report).await?;
     let many_attributes =
@@ -82,40 +82,51 @@ async fn measure_request_costs(
     args: &BenchArgs,
     name: &str,
     (attribute_count, value_bytes): (u32, u32),
-    report: &mut Report,
+    report: &mut BenchReport,
 ) -> Result<RequestCosts, CliError> {
-    let engine = EngineSection { cache_bytes_max: CACHE_BYTES, ..EngineSection::default() };
-    let cluster =
-        BenchCluster::start_with_engine_config(args, SINGLE_REGION.map(String::from).to_vec(), engine)
-            .await?;
+    let engine = EngineSection { cache_bytes_max: NODE_CACHE_BYTES, ..EngineSection::default() };
+    let cluster = BenchCluster::start_with_engine_config(
+        args,
+        DEFAULT_SINGLE_REGION.map(String::from).to_vec(),
+        engine,
+    )
+    .await?;
     let client = cluster.connect_client(cluster.first_region()).await?;
     let shape = SessionShape { attribute_count, value_bytes };
-    let sessions =
-        sessions::create(&client, shape, SESSION_COUNT, CONCURRENCY as usize, LoginMode::UserPerSession)
-            .await?;
+    let sessions = sessions::create_sessions(
+        &client,
+        shape,
+        SESSION_COUNT,
+        CONCURRENT_REQUESTS as usize,
+        LoginMode::UserPerSession,
+    )
+    .await?;
     // Wait until checkpoints have written all newly created sessions.
     tokio::time::sleep(2 * CHECKPOINT_WAIT).await;
-    let mut load = async |operation_name: &str, mix, duration| {
+    let mut load = async |operation_name: &str, mix, measurement_duration| {
         let load = Workload {
-            concurrency: CONCURRENCY,
-            duration,
-            ..Workload::new(args, mix, Arc::new(Zipf::new(SESSION_COUNT, 0.0)))
+            concurrency: CONCURRENT_REQUESTS,
+            measurement_duration,
+            ..Workload::new(args, mix, Arc::new(ZipfDistribution::new(SESSION_COUNT, 0.0)))
         };
-        let target = SingleAttributeTarget { client: client.clone(), sessions: sessions.clone() };
-        let duration = load.run(target, async || cluster.total_cpu_us(&client).await).await?;
-        let result = WorkloadResult::new(&format!("{operation_name}, {name}"), &duration);
+        let target = SingleAttributeTarget { client: client.clone(), session_ids: sessions.clone() };
+        let measurement_duration = load.run(target, async || cluster.total_cpu_us(&client).await).await?;
+        let result = WorkloadResult::new(&format!("{operation_name}, {name}"), &measurement_duration);
         report.loads.push(result.clone());
         Ok::<_, CliError>(result)
     };
     let seconds = Duration::from_secs(args.seconds);
-    let reads = load("read of one attribute", Mix::READS, seconds).await?;
-    let written_before = cluster.total_written_bytes().await;
-    let writes = load("write of one attribute", Mix::WRITES, seconds.max(WRITE_DURATION_MIN)).await?;
+    let reads = load("read of one attribute", RequestMix::READS_ONLY, seconds).await?;
+    let written_before = cluster.total_disk_written_bytes().await;
+    let writes =
+        load("write of one attribute", RequestMix::WRITES_ONLY, seconds.max(WRITE_WORKLOAD_DURATION_MIN))
+            .await?;
     // Include the checkpoint that follows the last write.
     tokio::time::sleep(2 * CHECKPOINT_WAIT).await;
-    let written = written_before.zip(cluster.total_written_bytes().await);
+    let written = written_before.zip(cluster.total_disk_written_bytes().await);
     // The disk counter also covers the warm-up, so count its writes too, assuming the same throughput.
-    let write_count = writes.rate_per_s * (args.warmup + seconds.max(WRITE_DURATION_MIN)).as_secs_f64();
+    let write_count =
+        writes.rate_per_s * (args.warmup + seconds.max(WRITE_WORKLOAD_DURATION_MIN)).as_secs_f64();
     cluster.stop().await?;
     Ok(RequestCosts {
         write_cpu_us: writes.server_cpu_us,
@@ -128,21 +139,21 @@ async fn measure_request_costs(
 /// Sends a workload's requests as reads and writes of a single attribute, whatever the session's size.
 struct SingleAttributeTarget {
     client: Client,
-    sessions: Arc<[SessionId]>,
+    session_ids: Arc<[SessionId]>,
 }
 
 impl WorkloadTarget for SingleAttributeTarget {
     async fn execute(&self, operation: Operation) -> Result<(), String> {
-        let id = &self.sessions[operation.session_index % self.sessions.len()];
+        let id = &self.session_ids[operation.session_index % self.session_ids.len()];
         let outcome = match operation.kind {
             OperationKind::Read => {
-                self.client.get(NAMESPACE, id).attributes([ATTRIBUTE_NAME]).await.map(drop)
+                self.client.get(BENCH_NAMESPACE, id).attributes([ATTRIBUTE_NAME]).await.map(drop)
             }
             OperationKind::Write | OperationKind::Touch => {
-                let mut value = vec![0x61; VALUE_BYTES];
+                let mut value = vec![0x61; ATTRIBUTE_VALUE_BYTES];
                 value[..8].copy_from_slice(&operation.sequence_number.to_le_bytes());
                 let changes = Changes::new().set(ATTRIBUTE_NAME, Bytes::from(value));
-                self.client.update(NAMESPACE, id, changes).await.map(drop)
+                self.client.update(BENCH_NAMESPACE, id, changes).await.map(drop)
             }
         };
         outcome.map_err(|error| error.to_string())

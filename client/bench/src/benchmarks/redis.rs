@@ -42,10 +42,10 @@ pub(super) enum RedisTransport {
 
 /// The persistence mode of the Redis server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Persistence {
-    None,
+pub(super) enum RedisPersistence {
+    Disabled,
     /// Redis logs writes to its append-only file (AOF), and syncs the file once per second.
-    AppendOnly,
+    AppendOnlyFile,
 }
 
 impl RedisServer {
@@ -53,10 +53,10 @@ impl RedisServer {
     /// installed.
     pub(super) async fn start(
         state: &ClusterState,
-        persistence: Persistence,
+        persistence: RedisPersistence,
     ) -> Result<Option<Self>, CliError> {
         let temp_dir = tempfile::tempdir()
-            .map_err(|error| CliError::io("cannot create a temporary directory", error))?;
+            .map_err(|error| CliError::from_io_error("cannot create a temporary directory", error))?;
         let port = find_free_base_port(2)?;
         let plain_port = port.saturating_add(1);
         let first_node_name = state.nodes.first().map(|node| node.name.as_str()).unwrap_or_default();
@@ -75,7 +75,10 @@ impl RedisServer {
                 &node_file("key"),
             ])
             .args(["--save", "", "--dir", &path_string(temp_dir.path())])
-            .args(["--appendonly", if persistence == Persistence::AppendOnly { "yes" } else { "no" }])
+            .args([
+                "--appendonly",
+                if persistence == RedisPersistence::AppendOnlyFile { "yes" } else { "no" },
+            ])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .process_group(0)
@@ -84,7 +87,7 @@ impl RedisServer {
         let process = match process {
             Ok(process) => process,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(CliError::io("cannot start redis-server", error)),
+            Err(error) => return Err(CliError::from_io_error("cannot start redis-server", error)),
         };
         let certificate = path_string(&state.cert_file);
         let key = path_string(&state.key_file);
@@ -100,7 +103,7 @@ impl RedisServer {
             }
         };
         let startup_error =
-            |_| CliError::Failed("redis-server did not start; it may have been built without TLS".into());
+            |_| CliError::Other("redis-server did not start; it may have been built without TLS".into());
         tokio::time::timeout(STARTUP_TIMEOUT, listening).await.map_err(startup_error)?;
         Ok(Some(redis))
     }
@@ -108,16 +111,16 @@ impl RedisServer {
     /// Stores `sessions` sessions in Redis, as hashes with the same fields as the benchmark sessions.
     /// `redis-benchmark` picks keys at random, so this sends ten requests per session to create nearly all of
     /// them.
-    pub(super) async fn populate(&self, sessions: u32, shape: SessionShape) -> Result<(), CliError> {
+    pub(super) async fn populate_sessions(&self, sessions: u32, shape: SessionShape) -> Result<(), CliError> {
         let fields = (0..u64::from(shape.attribute_count))
             .flat_map(|field| [shape.attribute_name(field), filler_value(shape)]);
-        let command: Vec<_> = ["HSET".to_owned(), key_pattern()].into_iter().chain(fields).collect();
+        let command: Vec<_> = ["HSET".to_owned(), session_key_pattern()].into_iter().chain(fields).collect();
         self.send_requests(RedisTransport::Plaintext, sessions, 10 * sessions, &command).await
     }
 
     /// Calls `read_stat` with the Redis server's process ID. Returns `None` if the ID or the statistic is
     /// unavailable.
-    pub(super) fn process_stat(&self, read_stat: fn(u32) -> Option<u64>) -> Option<u64> {
+    pub(super) fn read_process_stat(&self, read_stat: fn(u32) -> Option<u64>) -> Option<u64> {
         self.process.id().and_then(read_stat)
     }
 
@@ -127,7 +130,7 @@ impl RedisServer {
         transport: RedisTransport,
         sessions: u32,
     ) -> Result<f64, CliError> {
-        self.measure_command_cpu_us(transport, sessions, &["HGETALL".to_owned(), key_pattern()]).await
+        self.measure_command_cpu_us(transport, sessions, &["HGETALL".to_owned(), session_key_pattern()]).await
     }
 
     /// Measures the server CPU time per single-field `HSET` request, in microseconds.
@@ -140,7 +143,7 @@ impl RedisServer {
         self.measure_command_cpu_us(
             transport,
             sessions,
-            &["HSET".to_owned(), key_pattern(), shape.attribute_name(0), filler_value(shape)],
+            &["HSET".to_owned(), session_key_pattern(), shape.attribute_name(0), filler_value(shape)],
         )
         .await
     }
@@ -157,9 +160,9 @@ impl RedisServer {
     }
 
     fn cpu_us(&self) -> Result<u64, CliError> {
-        let used = self.process_stat(procfs::cpu_us);
+        let used = self.read_process_stat(procfs::cpu_time_us);
         used.ok_or_else(|| {
-            CliError::Failed(
+            CliError::Other(
                 "redis-server exited, or the operating system does not report its CPU time".into(),
             )
         })
@@ -195,11 +198,11 @@ pub(super) async fn run_redis_benchmark(
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .output();
-    let output = run.await.map_err(|error| CliError::io("cannot run redis-benchmark", error))?;
+    let output = run.await.map_err(|error| CliError::from_io_error("cannot run redis-benchmark", error))?;
     let csv = String::from_utf8_lossy(&output.stdout);
     parse_throughput(&csv).filter(|_| output.status.success()).ok_or_else(|| {
         let error_output = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        CliError::Failed(format!("redis-benchmark failed: {error_output}"))
+        CliError::Other(format!("redis-benchmark failed: {error_output}"))
     })
 }
 
@@ -211,7 +214,7 @@ fn parse_throughput(csv: &str) -> Option<f64> {
 
 /// Returns the Redis key pattern for sessions. `redis-benchmark` replaces `__rand_int__` with a random
 /// session number.
-fn key_pattern() -> String {
+fn session_key_pattern() -> String {
     "session:__rand_int__".to_owned()
 }
 

@@ -4,64 +4,73 @@
 use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
 
-use super::redis::{Persistence, RedisServer, run_redis_benchmark};
+use super::redis::{RedisPersistence, RedisServer, run_redis_benchmark};
 use super::{CHECKPOINT_WAIT, footprint};
-use crate::affinity::{self, Cores};
+use crate::affinity::{self, CoreSelection};
 use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
-use crate::report::Report;
-use crate::{SINGLE_REGION, procfs};
+use crate::report::BenchReport;
+use crate::{DEFAULT_SINGLE_REGION, procfs};
 
-const VALUE_BYTES: usize = 512;
+const SESSION_VALUE_BYTES: usize = 512;
 /// The Redis key pattern for sessions with a non-JSON value. `redis-benchmark` replaces `__rand_int__` with
 /// 12 digits, which makes the keys as long as those of Express sessions.
-const KEY: &str = "sess:0123456789abcdefghij__rand_int__";
-const JSON_KEY: &str = "sess:json456789abcdefghij__rand_int__";
+const SESSION_KEY_PATTERN: &str = "sess:0123456789abcdefghij__rand_int__";
+const JSON_SESSION_KEY_PATTERN: &str = "sess:json456789abcdefghij__rand_int__";
 /// The beginning of an Express session in JSON. `redis-benchmark` puts a random number into the `views`
 /// field, so each write changes that field.
-const JSON_PREFIX: &str =
+const JSON_SESSION_PREFIX: &str =
     r#"{"cookie":{"originalMaxAge":600000,"httpOnly":true,"path":"/"},"views":"__rand_int__","cart":""#;
-const TTL_S: &str = "3600";
-const THROUGHPUT_KEY_COUNT: u32 = 10_000;
+const SESSION_TTL_S: &str = "3600";
+const THROUGHPUT_TEST_KEY_COUNT: u32 = 10_000;
 /// The number of keys that are stored before memory usage is first measured.
-const MEMORY_KEY_COUNT: u32 = 200_000;
-const ADDITIONAL_MEMORY_KEY_COUNT: u32 = 400_000;
+const MEMORY_TEST_INITIAL_KEY_COUNT: u32 = 200_000;
+const MEMORY_TEST_ADDED_KEY_COUNT: u32 = 400_000;
 /// The pipeline depths to test, as (depth, goal for `SET`, goal for `GET`). Each goal is a ratio of the
 /// node's throughput to that of Redis.
-const PIPELINE_CASES: [(u32, &str, &str); 2] = [(1, "≥ 1", "≥ 1"), (PIPELINE_DEPTH, "≥ 1.1", "≥ 1.3")];
+const PIPELINE_DEPTHS_AND_TARGETS: [(u32, &str, &str); 2] =
+    [(1, "≥ 1", "≥ 1"), (PIPELINE_DEPTH, "≥ 1.1", "≥ 1.3")];
 const UNPIPELINED_REQUESTS_PER_ROUND: u32 = 20_000;
 const PIPELINE_DEPTH: u32 = 16;
 /// The number of measurement rounds, of which the median throughput ratio is reported. Each short round
 /// measures the node and then Redis, because a shared machine's speed varies from second to second.
-const ROUNDS: usize = 15;
+const MEASUREMENT_ROUNDS: usize = 15;
 /// The CPU time, in microseconds, that a node must stay below during one `CHECKPOINT_WAIT` to count as idle.
 const IDLE_CPU_THRESHOLD_US: u64 = 200_000;
-const IDLE_CHECKS_MAX: usize = 20;
+const IDLE_POLL_ATTEMPTS_MAX: usize = 20;
 
 /// The `redis-benchmark` connection arguments for the node and for Redis, in that order.
 type ServerConnectionArgs<'a> = [&'a [String]; 2];
 
 /// Compares the throughput and memory usage of a node and Redis. Reports nothing if Redis is not installed.
-pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
+pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
     let engine =
         EngineSection { cache_bytes_max: footprint::UNLIMITED_CACHE_BYTES, ..EngineSection::default() };
-    let regions = SINGLE_REGION.map(String::from).to_vec();
+    let regions = DEFAULT_SINGLE_REGION.map(String::from).to_vec();
     // The servers run on the first core and `redis-benchmark` on the others, so that the client does not slow
     // them down.
-    let cluster =
-        affinity::run_pinned(Cores::First, BenchCluster::start_with_engine_config(args, regions, engine))
-            .await?;
-    let redis =
-        affinity::run_pinned(Cores::First, RedisServer::start(cluster.state(), Persistence::None)).await?;
+    let cluster = affinity::run_pinned_to_cores(
+        CoreSelection::First,
+        BenchCluster::start_with_engine_config(args, regions, engine),
+    )
+    .await?;
+    let redis = affinity::run_pinned_to_cores(
+        CoreSelection::First,
+        RedisServer::start(cluster.state(), RedisPersistence::Disabled),
+    )
+    .await?;
     if let Some((redis, port)) = redis.zip(cluster.redis_port()) {
         let servers = [&["-p".to_owned(), port.to_string()], &redis.plaintext_args[..]];
-        affinity::run_pinned(Cores::AllButFirst, compare_throughput(servers, report)).await?;
-        let aof_redis =
-            affinity::run_pinned(Cores::First, RedisServer::start(cluster.state(), Persistence::AppendOnly))
-                .await?;
+        affinity::run_pinned_to_cores(CoreSelection::AllButFirst, compare_throughput(servers, report))
+            .await?;
+        let aof_redis = affinity::run_pinned_to_cores(
+            CoreSelection::First,
+            RedisServer::start(cluster.state(), RedisPersistence::AppendOnlyFile),
+        )
+        .await?;
         if let Some(aof_redis) = aof_redis {
-            affinity::run_pinned(
-                Cores::AllButFirst,
+            affinity::run_pinned_to_cores(
+                CoreSelection::AllButFirst,
                 compare_throughput_with_aof([servers[0], &aof_redis.plaintext_args], report),
             )
             .await?;
@@ -71,20 +80,27 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     cluster.stop().await
 }
 
-async fn compare_throughput(servers: ServerConnectionArgs<'_>, report: &mut Report) -> Result<(), CliError> {
-    let json = format!("{JSON_PREFIX:a<width$}\"}}", width = VALUE_BYTES - 2);
-    for (pipeline_depth, set_target, get_target) in PIPELINE_CASES {
+async fn compare_throughput(
+    servers: ServerConnectionArgs<'_>,
+    report: &mut BenchReport,
+) -> Result<(), CliError> {
+    let json = format!("{JSON_SESSION_PREFIX:a<width$}\"}}", width = SESSION_VALUE_BYTES - 2);
+    for (pipeline_depth, set_target, get_target) in PIPELINE_DEPTHS_AND_TARGETS {
         for (name, command, target) in [
-            ("SET", &set_command()[..], set_target),
-            ("GET", &["GET", KEY].map(str::to_owned), get_target),
-            ("SET of JSON", &["SET", JSON_KEY, &json, "EX", TTL_S].map(str::to_owned), ""),
-            ("GET of JSON", &["GET", JSON_KEY].map(str::to_owned), ""),
-            ("EXPIRE", &["EXPIRE", JSON_KEY, TTL_S].map(str::to_owned), ""),
+            ("SET", &redis_set_command()[..], set_target),
+            ("GET", &["GET", SESSION_KEY_PATTERN].map(str::to_owned), get_target),
+            (
+                "SET of JSON",
+                &["SET", JSON_SESSION_KEY_PATTERN, &json, "EX", SESSION_TTL_S].map(str::to_owned),
+                "",
+            ),
+            ("GET of JSON", &["GET", JSON_SESSION_KEY_PATTERN].map(str::to_owned), ""),
+            ("EXPIRE", &["EXPIRE", JSON_SESSION_KEY_PATTERN, SESSION_TTL_S].map(str::to_owned), ""),
         ] {
             let metric_name = format!("{name} of a Redis client, {pipeline_depth} at once: rate / Redis");
             report.add_metric(
                 &metric_name,
-                median_throughput_ratio(servers, pipeline_depth, command).await?,
+                measure_median_throughput_ratio(servers, pipeline_depth, command).await?,
                 "",
                 target,
             );
@@ -97,14 +113,14 @@ async fn compare_throughput(servers: ServerConnectionArgs<'_>, report: &mut Repo
 /// enabled. That comparison is fairer, because a node also logs its writes.
 async fn compare_throughput_with_aof(
     servers: ServerConnectionArgs<'_>,
-    report: &mut Report,
+    report: &mut BenchReport,
 ) -> Result<(), CliError> {
-    for (pipeline_depth, ..) in PIPELINE_CASES {
+    for (pipeline_depth, ..) in PIPELINE_DEPTHS_AND_TARGETS {
         let metric_name =
             format!("SET of a Redis client, {pipeline_depth} at once: rate / Redis with appendonly");
         report.add_metric(
             &metric_name,
-            median_throughput_ratio(servers, pipeline_depth, &set_command()).await?,
+            measure_median_throughput_ratio(servers, pipeline_depth, &redis_set_command()).await?,
             "",
             "",
         );
@@ -112,7 +128,7 @@ async fn compare_throughput_with_aof(
     Ok(())
 }
 
-async fn median_throughput_ratio(
+async fn measure_median_throughput_ratio(
     servers: ServerConnectionArgs<'_>,
     pipeline_depth: u32,
     command: &[String],
@@ -120,41 +136,41 @@ async fn median_throughput_ratio(
     let request_count =
         if pipeline_depth == 1 { UNPIPELINED_REQUESTS_PER_ROUND } else { 6 * UNPIPELINED_REQUESTS_PER_ROUND };
     let rate = async |server| {
-        run_redis_benchmark(server, pipeline_depth, THROUGHPUT_KEY_COUNT, request_count, command).await
+        run_redis_benchmark(server, pipeline_depth, THROUGHPUT_TEST_KEY_COUNT, request_count, command).await
     };
-    let mut ratios = [0.0; ROUNDS];
+    let mut ratios = [0.0; MEASUREMENT_ROUNDS];
     for ratio in &mut ratios {
         *ratio = rate(servers[0]).await? / rate(servers[1]).await?;
     }
     ratios.sort_by(f64::total_cmp);
-    Ok(ratios[ROUNDS / 2])
+    Ok(ratios[MEASUREMENT_ROUNDS / 2])
 }
 
 async fn compare_memory(
     cluster: &BenchCluster,
     redis: &RedisServer,
     servers: ServerConnectionArgs<'_>,
-    report: &mut Report,
+    report: &mut BenchReport,
 ) -> Result<(), CliError> {
     let read_both_servers = async |read_stat| {
-        Some((cluster.sum_process_stat(read_stat).await? as f64, redis.process_stat(read_stat)? as f64))
+        Some((cluster.sum_process_stat(read_stat).await? as f64, redis.read_process_stat(read_stat)? as f64))
     };
     let mut data_bytes = Vec::new();
-    for keys in [MEMORY_KEY_COUNT, MEMORY_KEY_COUNT + ADDITIONAL_MEMORY_KEY_COUNT] {
+    for keys in [MEMORY_TEST_INITIAL_KEY_COUNT, MEMORY_TEST_INITIAL_KEY_COUNT + MEMORY_TEST_ADDED_KEY_COUNT] {
         for server in servers {
             // Keys are drawn at random, so five requests per key create more than 99% of the keys.
-            run_redis_benchmark(server, PIPELINE_DEPTH, keys, 5 * keys, &set_command()).await?;
+            run_redis_benchmark(server, PIPELINE_DEPTH, keys, 5 * keys, &redis_set_command()).await?;
         }
         wait_until_idle(cluster).await;
-        if let Some((node_bytes, redis)) = read_both_servers(procfs::resident_bytes).await {
+        if let Some((node_bytes, redis)) = read_both_servers(procfs::resident_memory_bytes).await {
             let metric_name =
-                format!("{} keys of Redis clients: whole process / Redis", keys + THROUGHPUT_KEY_COUNT);
+                format!("{} keys of Redis clients: whole process / Redis", keys + THROUGHPUT_TEST_KEY_COUNT);
             report.add_metric(&metric_name, node_bytes / redis, "", "≤ 1");
         }
-        data_bytes.extend(read_both_servers(procfs::anonymous_bytes).await);
+        data_bytes.extend(read_both_servers(procfs::anonymous_memory_bytes).await);
     }
     if let [first, second] = data_bytes[..] {
-        let metric_name = format!("{ADDITIONAL_MEMORY_KEY_COUNT} keys more: growth of the process / Redis");
+        let metric_name = format!("{MEMORY_TEST_ADDED_KEY_COUNT} keys more: growth of the process / Redis");
         report.add_metric(&metric_name, (second.0 - first.0) / (second.1 - first.1), "", "≤ 1");
     }
     Ok(())
@@ -164,10 +180,10 @@ async fn compare_memory(
 /// database and compacting it, which temporarily uses extra memory.
 async fn wait_until_idle(cluster: &BenchCluster) {
     tokio::time::sleep(2 * CHECKPOINT_WAIT).await;
-    for _ in 0..IDLE_CHECKS_MAX {
-        let before_us = cluster.sum_process_stat(procfs::cpu_us).await.unwrap_or_default();
+    for _ in 0..IDLE_POLL_ATTEMPTS_MAX {
+        let before_us = cluster.sum_process_stat(procfs::cpu_time_us).await.unwrap_or_default();
         tokio::time::sleep(CHECKPOINT_WAIT).await;
-        if cluster.sum_process_stat(procfs::cpu_us).await.unwrap_or_default().saturating_sub(before_us)
+        if cluster.sum_process_stat(procfs::cpu_time_us).await.unwrap_or_default().saturating_sub(before_us)
             < IDLE_CPU_THRESHOLD_US
         {
             return;
@@ -175,6 +191,6 @@ async fn wait_until_idle(cluster: &BenchCluster) {
     }
 }
 
-fn set_command() -> [String; 5] {
-    ["SET", KEY, &"a".repeat(VALUE_BYTES), "EX", TTL_S].map(str::to_owned)
+fn redis_set_command() -> [String; 5] {
+    ["SET", SESSION_KEY_PATTERN, &"a".repeat(SESSION_VALUE_BYTES), "EX", SESSION_TTL_S].map(str::to_owned)
 }

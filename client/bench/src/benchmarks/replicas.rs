@@ -5,22 +5,22 @@ use std::sync::Arc;
 use sojourn_client::Durability;
 use sojourn_toolkit::error::CliError;
 
-use crate::SINGLE_REGION;
-use crate::args::{BenchArgs, Mix};
+use crate::DEFAULT_SINGLE_REGION;
+use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
-use crate::echo::{self, EchoProcess};
-use crate::report::{Report, WorkloadResult};
+use crate::echo::{self, EchoServerProcess};
+use crate::report::{BenchReport, WorkloadResult};
 use crate::sessions::{self, LoginMode, SessionShape};
 use crate::targets::{ClientLibraryTarget, RequestTemplate, UnaryGrpcTarget};
 use crate::tls;
-use crate::workload::{Workload, Zipf};
+use crate::workload::{Workload, ZipfDistribution};
 
 const SESSION_COUNT: usize = 10_000;
 const REPLICA_COUNT: u16 = 3;
 
 /// Compares the CPU time per write in a single-node region with that in a three-node region, in which every
 /// node stores every session.
-pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
+pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
     let (single_node_us, _) = measure_write_cpu_us(args, 1, report).await?;
     let (replicated_us, echo_us) = measure_write_cpu_us(args, REPLICA_COUNT, report).await?;
     let added_us = (replicated_us - single_node_us) / f64::from(REPLICA_COUNT - 1);
@@ -37,19 +37,26 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
 async fn measure_write_cpu_us(
     args: &BenchArgs,
     nodes: u16,
-    report: &mut Report,
+    report: &mut BenchReport,
 ) -> Result<(f64, Option<f64>), CliError> {
     let args = BenchArgs { nodes, ..args.clone() };
-    let cluster = BenchCluster::start_temporary(&args, SINGLE_REGION.map(String::from).to_vec()).await?;
+    let cluster =
+        BenchCluster::start_temporary(&args, DEFAULT_SINGLE_REGION.map(String::from).to_vec()).await?;
     let client = cluster.connect_client(cluster.first_region()).await?;
-    let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
-    let ids =
-        sessions::create(&client, shape, SESSION_COUNT, args.callers as usize, LoginMode::UserPerSession)
-            .await?;
-    let template = RequestTemplate { session_ids: ids, shape, durability: Durability::Buffered };
-    let load = |mix| Workload::new(&args, mix, Arc::new(Zipf::new(SESSION_COUNT, args.skew)));
+    let session_shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
+    let ids = sessions::create_sessions(
+        &client,
+        session_shape,
+        SESSION_COUNT,
+        args.callers as usize,
+        LoginMode::UserPerSession,
+    )
+    .await?;
+    let template = RequestTemplate { session_ids: ids, session_shape, durability: Durability::Buffered };
+    let load = |mix| Workload::new(&args, mix, Arc::new(ZipfDistribution::new(SESSION_COUNT, args.skew)));
     let target = ClientLibraryTarget { client: client.clone(), template: template.clone() };
-    let measured = load(Mix::WRITES).run(target, async || cluster.total_cpu_us(&client).await).await?;
+    let measured =
+        load(RequestMix::WRITES_ONLY).run(target, async || cluster.total_cpu_us(&client).await).await?;
     let node_result = WorkloadResult::new(&format!("buffered write, {nodes} replicas"), &measured);
     let node_us = node_result.server_cpu_us;
     report.loads.push(node_result);
@@ -57,12 +64,13 @@ async fn measure_write_cpu_us(
     if !args.no_echo && nodes == REPLICA_COUNT {
         let channel = tls::connect_channel(cluster.state(), &cluster.first_node()?.address).await?;
         let (_, size) = UnaryGrpcTarget { channel, template }.measure_message_sizes().await?;
-        let echo = EchoProcess::start(cluster.state()).await?;
+        let echo = EchoServerProcess::start(cluster.state()).await?;
         let stream = echo::StreamingEchoTarget::open(&echo.channel(), size).await?;
-        echo_us = load(Mix::READS).run(stream, async || echo.cpu_us()).await?.cpu_us_per_request();
+        echo_us =
+            load(RequestMix::READS_ONLY).run(stream, async || echo.cpu_us()).await?.cpu_us_per_request();
     }
     cluster.stop().await?;
     let node_us =
-        node_us.ok_or_else(|| CliError::Failed("the operating system does not report CPU time".into()))?;
+        node_us.ok_or_else(|| CliError::Other("the operating system does not report CPU time".into()))?;
     Ok((node_us, echo_us))
 }

@@ -1,16 +1,16 @@
 //! Measures how the resource usage of an idle node grows with the cluster size.
 
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::idle::{IdleUsage, require_process_stat_sum};
+use super::idle::{IdleResourceUsage, sum_process_stat_or_fail};
 use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
 use crate::procfs;
-use crate::report::Report;
+use crate::report::BenchReport;
 use crate::sessions::{self, LoginMode, SessionShape};
 
-const REGIONS: [&str; 5] = ["eu", "us", "ap", "sa", "af"];
+const REGION_NAMES: [&str; 5] = ["eu", "us", "ap", "sa", "af"];
 /// The cluster sizes to measure, as (regions, nodes per region). More processes would overload a small
 /// machine, so larger clusters are left to the simulator.
 const CLUSTER_SIZES: [(usize, u16); 3] = [(1, 3), (3, 3), (5, 5)];
@@ -18,13 +18,13 @@ const CLUSTER_SIZES: [(usize, u16); 3] = [(1, 3), (3, 3), (5, 5)];
 /// all regions, which makes the replication metadata (version vectors) realistic.
 const SESSIONS_PER_REGION: usize = 1_000;
 
-pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) {
+pub(crate) async fn run(args: &BenchArgs, progress: &ProgressSpinner, report: &mut BenchReport) {
     for (regions, nodes) in CLUSTER_SIZES {
         let name = format!("{} nodes", regions * usize::from(nodes));
         let args = BenchArgs { nodes, ..args.clone() };
         report
             .run_benchmark(progress, &name, async |report| {
-                measure_idle_cluster(&args, &REGIONS[..regions], &name, report).await
+                measure_idle_cluster(&args, &REGION_NAMES[..regions], &name, report).await
             })
             .await;
     }
@@ -34,14 +34,14 @@ async fn measure_idle_cluster(
     args: &BenchArgs,
     regions: &[&str],
     name: &str,
-    report: &mut Report,
+    report: &mut BenchReport,
 ) -> Result<(), CliError> {
     let cluster =
         BenchCluster::start_temporary(args, regions.iter().map(|region| (*region).to_owned()).collect())
             .await?;
     let shape = SessionShape { attribute_count: 1, value_bytes: args.value_bytes };
     for region in regions {
-        sessions::create(
+        sessions::create_sessions(
             &cluster.connect_client(region).await?,
             shape,
             SESSIONS_PER_REGION,
@@ -50,17 +50,17 @@ async fn measure_idle_cluster(
         )
         .await?;
     }
-    let idle = IdleUsage::measure(&cluster).await?;
+    let idle = IdleResourceUsage::measure(&cluster).await?;
     let nodes = cluster.state().nodes.len() as f64;
     report.add_metric(&format!("{name}: gossip of a node"), idle.gossip_bytes_per_s / 1e3, "KB/s", "");
     report.add_metric(&format!("{name}: idle CPU of a node"), idle.cpu_percent, "%", "");
     report.add_metric(
         &format!("{name}: sockets of a node"),
-        require_process_stat_sum(&cluster, procfs::open_socket_count).await? / nodes,
+        sum_process_stat_or_fail(&cluster, procfs::open_socket_count).await? / nodes,
         "",
         "",
     );
-    let memory = require_process_stat_sum(&cluster, procfs::anonymous_bytes).await? / nodes;
+    let memory = sum_process_stat_or_fail(&cluster, procfs::anonymous_memory_bytes).await? / nodes;
     report.add_metric(&format!("{name}: memory of a node"), memory / f64::from(1 << 20), "MiB", "");
     cluster.stop().await
 }

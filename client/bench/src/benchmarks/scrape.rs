@@ -14,8 +14,8 @@ const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
 /// Scrapes a node's metrics once per second until a scrape fails, and returns that error.
 pub(super) async fn scrape_until_error(address: &str) -> CliError {
     loop {
-        if let Err(error) = scrape(address).await {
-            return CliError::io("cannot read the node's metrics", error);
+        if let Err(error) = scrape_metrics(address).await {
+            return CliError::from_io_error("cannot read the node's metrics", error);
         }
         tokio::time::sleep(SCRAPE_INTERVAL).await;
     }
@@ -23,20 +23,20 @@ pub(super) async fn scrape_until_error(address: &str) -> CliError {
 
 /// Returns the total bytes that all nodes have sent to each other for one kind of traffic. `purpose` is the
 /// metric's label value, such as `gossip` or `repair`.
-pub(super) async fn sent_bytes(cluster: &BenchCluster, purpose: &str) -> Result<f64, CliError> {
+pub(super) async fn scrape_sent_bytes(cluster: &BenchCluster, purpose: &str) -> Result<f64, CliError> {
     let series = format!("sojourn_sent_bytes_total{{purpose=\"{purpose}\"}} ");
     let mut sum = 0.0;
     for address in cluster.all_metrics_addresses() {
-        let page =
-            scrape(&address).await.map_err(|error| CliError::io("cannot read a node's metrics", error))?;
+        let page = scrape_metrics(&address)
+            .await
+            .map_err(|error| CliError::from_io_error("cannot read a node's metrics", error))?;
         let value = page.lines().find_map(|line| line.strip_prefix(&series)?.parse::<f64>().ok());
-        sum +=
-            value.ok_or_else(|| CliError::Failed(format!("a node does not export the metric {series}")))?;
+        sum += value.ok_or_else(|| CliError::Other(format!("a node does not export the metric {series}")))?;
     }
     Ok(sum)
 }
 
-async fn scrape(address: &str) -> io::Result<String> {
+async fn scrape_metrics(address: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;

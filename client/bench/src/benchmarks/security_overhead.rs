@@ -6,46 +6,47 @@ use sojourn_client::{Client, Durability};
 use sojourn_toolkit::error::CliError;
 
 use super::encryption;
-use crate::SINGLE_REGION;
-use crate::args::{BenchArgs, Mix};
+use crate::DEFAULT_SINGLE_REGION;
+use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
-use crate::report::{Report, WorkloadResult};
+use crate::report::{BenchReport, WorkloadResult};
 use crate::sessions::{self, LoginMode, SessionShape};
 use crate::targets::{ClientLibraryTarget, RequestTemplate};
-use crate::workload::{Workload, Zipf};
+use crate::workload::{Workload, ZipfDistribution};
 
 const SESSION_COUNT: usize = 10_000;
 /// The number of measurement rounds. Each round measures the cluster without the security features and then
 /// the cluster with them, because a shared machine's speed varies from minute to minute.
-const ROUNDS: usize = 3;
+const MEASUREMENT_ROUNDS: usize = 3;
 
 /// A cluster with or without the security features, and the CPU costs measured on it so far.
-struct ComparedCluster {
+struct ClusterUnderTest {
     name: &'static str,
     cluster: BenchCluster,
     client: Client,
     /// The CPU time per login, read and write (in that order), in microseconds, summed over all rounds.
-    cpu_costs_us: [f64; 3],
+    login_read_write_cpu_us: [f64; 3],
 }
 
 /// Compares the CPU time per request of clusters with and without access control, rate limiting and the audit
 /// log. Then measures the CPU overhead of disk encryption.
-pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
-    let regions = || SINGLE_REGION.map(String::from).to_vec();
+pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
+    let regions = || DEFAULT_SINGLE_REGION.map(String::from).to_vec();
     let mut clusters = [
-        ComparedCluster::new("without guards", BenchCluster::start_temporary(args, regions()).await?).await?,
-        ComparedCluster::new("with guards", BenchCluster::start_with_access_control(args, regions()).await?)
+        ClusterUnderTest::new("without guards", BenchCluster::start_temporary(args, regions()).await?)
+            .await?,
+        ClusterUnderTest::new("with guards", BenchCluster::start_with_access_control(args, regions()).await?)
             .await?,
     ];
-    for _ in 0..ROUNDS {
+    for _ in 0..MEASUREMENT_ROUNDS {
         for cluster in &mut clusters {
-            cluster.run_round(args, report).await?;
+            cluster.run_measurement_round(args, report).await?;
         }
     }
     let [unsecured, secured] = clusters;
     let operation_names = ["login", "read", "buffered write"];
     for ((name, with_us), without_us) in
-        operation_names.iter().zip(secured.cpu_costs_us).zip(unsecured.cpu_costs_us)
+        operation_names.iter().zip(secured.login_read_write_cpu_us).zip(unsecured.login_read_write_cpu_us)
     {
         if without_us > 0.0 {
             let metric_name = format!("{name}: server CPU with grants, limit and audit log / without");
@@ -57,26 +58,37 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     encryption::run(report)
 }
 
-impl ComparedCluster {
+impl ClusterUnderTest {
     async fn new(name: &'static str, cluster: BenchCluster) -> Result<Self, CliError> {
         let client = cluster.connect_client(cluster.first_region()).await?;
-        Ok(Self { name, cluster, client, cpu_costs_us: [0.0; 3] })
+        Ok(Self { name, cluster, client, login_read_write_cpu_us: [0.0; 3] })
     }
 
-    async fn run_round(&mut self, args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
-        let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
+    async fn run_measurement_round(
+        &mut self,
+        args: &BenchArgs,
+        report: &mut BenchReport,
+    ) -> Result<(), CliError> {
+        let session_shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
         let before_us = self.cluster.total_cpu_us(&self.client).await;
         let concurrency = args.callers as usize;
-        let ids =
-            sessions::create(&self.client, shape, SESSION_COUNT, concurrency, LoginMode::UserPerSession)
-                .await?;
+        let ids = sessions::create_sessions(
+            &self.client,
+            session_shape,
+            SESSION_COUNT,
+            concurrency,
+            LoginMode::UserPerSession,
+        )
+        .await?;
         if let Some((before_us, after_us)) = before_us.zip(self.cluster.total_cpu_us(&self.client).await) {
-            self.cpu_costs_us[0] += after_us.saturating_sub(before_us) as f64 / SESSION_COUNT as f64;
+            self.login_read_write_cpu_us[0] +=
+                after_us.saturating_sub(before_us) as f64 / SESSION_COUNT as f64;
         }
-        let template = RequestTemplate { session_ids: ids, shape, durability: Durability::Buffered };
-        self.cpu_costs_us[1] += self.run_workload("read", Mix::READS, &template, args, report).await?;
-        self.cpu_costs_us[2] +=
-            self.run_workload("buffered write", Mix::WRITES, &template, args, report).await?;
+        let template = RequestTemplate { session_ids: ids, session_shape, durability: Durability::Buffered };
+        self.login_read_write_cpu_us[1] +=
+            self.run_workload("read", RequestMix::READS_ONLY, &template, args, report).await?;
+        self.login_read_write_cpu_us[2] +=
+            self.run_workload("buffered write", RequestMix::WRITES_ONLY, &template, args, report).await?;
         Ok(())
     }
 
@@ -84,12 +96,12 @@ impl ComparedCluster {
     async fn run_workload(
         &self,
         operation_name: &str,
-        mix: Mix,
+        mix: RequestMix,
         template: &RequestTemplate,
         args: &BenchArgs,
-        report: &mut Report,
+        report: &mut BenchReport,
     ) -> Result<f64, CliError> {
-        let load = Workload::new(args, mix, Arc::new(Zipf::new(SESSION_COUNT, args.skew)));
+        let load = Workload::new(args, mix, Arc::new(ZipfDistribution::new(SESSION_COUNT, args.skew)));
         let target = ClientLibraryTarget { client: self.client.clone(), template: template.clone() };
         let measured = load.run(target, async || self.cluster.total_cpu_us(&self.client).await).await?;
         let result = WorkloadResult::new(&format!("{operation_name}, {}", self.name), &measured);

@@ -5,24 +5,32 @@ use std::sync::Arc;
 use sojourn_client::{Client, Durability};
 use sojourn_toolkit::args::levels::DurabilityLevel;
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 use tonic::transport::Channel;
 
-use super::redis::{Persistence, RedisServer, RedisTransport};
+use super::redis::{RedisPersistence, RedisServer, RedisTransport};
 use super::scrape;
-use crate::args::{BenchArgs, Mix, Part};
+use crate::args::{BenchArgs, BenchmarkKind, RequestMix};
 use crate::bench_cluster::BenchCluster;
-use crate::echo::{self, EchoProcess, MessageSizes};
-use crate::report::{Report, WorkloadResult};
+use crate::echo::{self, EchoServerProcess, MessageSizes};
+use crate::report::{BenchReport, WorkloadResult};
 use crate::sessions::{self, LoginMode, SessionShape};
 use crate::targets::{ClientLibraryTarget, RequestTemplate, UnaryGrpcTarget};
 use crate::tls;
-use crate::workload::{Workload, WorkloadTarget, Zipf};
+use crate::workload::{Workload, WorkloadTarget, ZipfDistribution};
 
 /// The benchmarks that run workloads against a single region.
-pub(crate) const PARTS: [Part; 7] =
+pub(crate) const THROUGHPUT_BENCHMARKS: [BenchmarkKind; 7] =
     // `Redis` is listed because its gRPC comparison uses the same sessions and connections as the others.
-    [Part::Unary, Part::Reads, Part::Scraped, Part::Writes, Part::Synced, Part::Redis, Part::Mix];
+    [
+        BenchmarkKind::Unary,
+        BenchmarkKind::Reads,
+        BenchmarkKind::Scraped,
+        BenchmarkKind::Writes,
+        BenchmarkKind::Synced,
+        BenchmarkKind::Redis,
+        BenchmarkKind::Mix,
+    ];
 
 /// The number of concurrent requests that the node receives in the comparison with Redis. It is close to the
 /// 800 requests that `redis-benchmark` keeps in flight.
@@ -33,12 +41,12 @@ pub(crate) struct ThroughputBenchmarks<'a> {
     cluster: &'a BenchCluster,
     args: &'a BenchArgs,
     client: Client,
-    channel: Channel,
-    template: RequestTemplate,
-    session_distribution: Arc<Zipf>,
+    first_node_channel: Channel,
+    request_template: RequestTemplate,
+    session_distribution: Arc<ZipfDistribution>,
     /// The request and response sizes of a read, and then those of a write.
-    message_sizes: (MessageSizes, MessageSizes),
-    echo: Option<EchoProcess>,
+    read_and_write_message_sizes: (MessageSizes, MessageSizes),
+    echo_server: Option<EchoServerProcess>,
 }
 
 impl<'a> ThroughputBenchmarks<'a> {
@@ -47,52 +55,67 @@ impl<'a> ThroughputBenchmarks<'a> {
         cluster: &'a BenchCluster,
         client: Client,
         args: &'a BenchArgs,
-        shape: SessionShape,
+        session_shape: SessionShape,
     ) -> Result<Self, CliError> {
-        let ids = sessions::create(
+        let ids = sessions::create_sessions(
             &client,
-            shape,
+            session_shape,
             args.sessions as usize,
             args.callers as usize,
             LoginMode::UserPerSession,
         );
         let ids = ids.await?;
-        let template = RequestTemplate { session_ids: ids, shape, durability: Durability::Buffered };
-        let channel = tls::connect_channel(cluster.state(), &cluster.first_node()?.address).await?;
-        let message_sizes = UnaryGrpcTarget { channel: channel.clone(), template: template.clone() }
-            .measure_message_sizes()
-            .await?;
-        let echo = if args.no_echo { None } else { Some(EchoProcess::start(cluster.state()).await?) };
-        let session_distribution = Arc::new(Zipf::new(args.sessions as usize, args.skew));
-        Ok(Self { cluster, args, client, channel, template, session_distribution, message_sizes, echo })
+        let request_template =
+            RequestTemplate { session_ids: ids, session_shape, durability: Durability::Buffered };
+        let first_node_channel =
+            tls::connect_channel(cluster.state(), &cluster.first_node()?.address).await?;
+        let read_and_write_message_sizes =
+            UnaryGrpcTarget { channel: first_node_channel.clone(), template: request_template.clone() }
+                .measure_message_sizes()
+                .await?;
+        let echo_server =
+            if args.no_echo { None } else { Some(EchoServerProcess::start(cluster.state()).await?) };
+        let session_distribution = Arc::new(ZipfDistribution::new(args.sessions as usize, args.skew));
+        Ok(Self {
+            cluster,
+            args,
+            client,
+            first_node_channel,
+            request_template,
+            session_distribution,
+            read_and_write_message_sizes,
+            echo_server,
+        })
     }
 
     /// Runs the throughput benchmarks that the command line selects.
-    pub(crate) async fn run(&self, progress: &Progress, report: &mut Report) {
-        let wants = |title| self.args.wants(&[title]);
-        if wants(Part::Unary) {
+    pub(crate) async fn run(&self, progress: &ProgressSpinner, report: &mut BenchReport) {
+        let wants = |title| self.args.selects_any(&[title]);
+        if wants(BenchmarkKind::Unary) {
             let title = "unary reads and writes, with the echo baseline";
-            report.run_benchmark(progress, title, async |report| self.measure_unary(report).await).await;
+            report
+                .run_benchmark(progress, title, async |report| self.measure_unary_requests(report).await)
+                .await;
         }
-        if wants(Part::Reads) {
+        if wants(BenchmarkKind::Reads) {
             let title = "reads through the client library, with the echo baseline";
             report.run_benchmark(progress, title, async |report| self.measure_reads(report).await).await;
         }
-        if wants(Part::Scraped) {
+        if wants(BenchmarkKind::Scraped) {
             let title = "reads with and without metrics scraping";
             report
                 .run_benchmark(progress, title, async |report| self.measure_scrape_overhead(report).await)
                 .await;
         }
-        if wants(Part::Writes) || wants(Part::Synced) {
+        if wants(BenchmarkKind::Writes) || wants(BenchmarkKind::Synced) {
             let title = "writes through the client library, with the echo baseline";
             report.run_benchmark(progress, title, async |report| self.measure_writes(report).await).await;
         }
-        if wants(Part::Redis) {
+        if wants(BenchmarkKind::Redis) {
             let title = "high-concurrency reads and writes compared with Redis";
             report.run_benchmark(progress, title, async |report| self.compare_with_redis(report).await).await;
         }
-        if wants(Part::Mix) {
+        if wants(BenchmarkKind::Mix) {
             report
                 .run_benchmark(progress, "mixed workload", async |report| {
                     self.measure_mixed_workload(report).await
@@ -101,15 +124,18 @@ impl<'a> ThroughputBenchmarks<'a> {
         }
     }
 
-    async fn measure_unary(&self, report: &mut Report) -> Result<(), CliError> {
+    async fn measure_unary_requests(&self, report: &mut BenchReport) -> Result<(), CliError> {
         let cases = [
-            ("unary read", Mix::READS, self.message_sizes.0, "≥ 0.9"),
-            ("unary buffered write", Mix::WRITES, self.message_sizes.1, "≥ 0.8"),
+            ("unary read", RequestMix::READS_ONLY, self.read_and_write_message_sizes.0, "≥ 0.9"),
+            ("unary buffered write", RequestMix::WRITES_ONLY, self.read_and_write_message_sizes.1, "≥ 0.8"),
         ];
         for (name, mix, size, target) in cases {
-            let unary = UnaryGrpcTarget { channel: self.channel.clone(), template: self.template.clone() };
+            let unary = UnaryGrpcTarget {
+                channel: self.first_node_channel.clone(),
+                template: self.request_template.clone(),
+            };
             let node_result = self.run_node_workload(name, mix, unary, report).await?;
-            let Some(echo) = &self.echo else { continue };
+            let Some(echo) = &self.echo_server else { continue };
             let unary = echo::UnaryEchoTarget::new(echo.channel(), size);
             let echo_result = self
                 .run_echo_workload(&format!("  echo of {}", format_message_sizes(size)), unary, report)
@@ -120,33 +146,48 @@ impl<'a> ThroughputBenchmarks<'a> {
                 "",
                 target,
             );
-            add_cpu_ratio(name, &node_result, &echo_result, "", report);
+            add_cpu_ratio_metric(name, &node_result, &echo_result, "", report);
         }
         Ok(())
     }
 
-    async fn measure_reads(&self, report: &mut Report) -> Result<(), CliError> {
+    async fn measure_reads(&self, report: &mut BenchReport) -> Result<(), CliError> {
         let node_result = self
-            .run_node_workload("read", Mix::READS, self.client_library_target(Durability::Buffered), report)
+            .run_node_workload(
+                "read",
+                RequestMix::READS_ONLY,
+                self.client_library_target(Durability::Buffered),
+                report,
+            )
             .await?;
         if let (Some(cpu_us), Some(rate)) = (node_result.server_cpu_us, node_result.rate_per_core_per_s) {
             report.add_metric("server CPU of a read", cpu_us, "µs", "");
             report.add_metric("reads a second and core", rate, "", "");
         }
-        self.compare_with_streaming_echo("read", &node_result, self.message_sizes.0, "≤ 2.5", report).await
+        self.compare_with_streaming_echo(
+            "read",
+            &node_result,
+            self.read_and_write_message_sizes.0,
+            "≤ 2.5",
+            report,
+        )
+        .await
     }
 
-    async fn measure_scrape_overhead(&self, report: &mut Report) -> Result<(), CliError> {
+    async fn measure_scrape_overhead(&self, report: &mut BenchReport) -> Result<(), CliError> {
         let Some(address) = self.cluster.metrics_address() else { return Ok(()) };
         let reads = || self.client_library_target(Durability::Buffered);
-        let before = self.run_node_workload("read, metrics off", Mix::READS, reads(), report).await?;
+        let before =
+            self.run_node_workload("read, metrics off", RequestMix::READS_ONLY, reads(), report).await?;
         let scraped = tokio::select! {
-            measured = self.run_node_workload("read, metrics scraped each second", Mix::READS, reads(), report) => measured?,
+            measured = self.run_node_workload("read, metrics scraped each second", RequestMix::READS_ONLY, reads(), report) => measured?,
             error = scrape::scrape_until_error(address) => return Err(error),
         };
         // Measure without scraping again and average the two runs, because later workloads run on a warmer
         // machine.
-        let after = self.run_node_workload("read, metrics off again", Mix::READS, reads(), report).await?;
+        let after = self
+            .run_node_workload("read, metrics off again", RequestMix::READS_ONLY, reads(), report)
+            .await?;
         let times = [before, scraped, after].map(|load| load.server_cpu_us);
         if let [Some(before), Some(scraped), Some(after)] = times {
             report.add_metric(
@@ -159,48 +200,50 @@ impl<'a> ThroughputBenchmarks<'a> {
         Ok(())
     }
 
-    async fn measure_writes(&self, report: &mut Report) -> Result<(), CliError> {
+    async fn measure_writes(&self, report: &mut BenchReport) -> Result<(), CliError> {
         let library = self.client_library_target(Durability::Buffered);
-        let buffered = self.run_node_workload("buffered write", Mix::WRITES, library, report).await?;
-        if self.args.wants(&[Part::Writes]) {
+        let buffered =
+            self.run_node_workload("buffered write", RequestMix::WRITES_ONLY, library, report).await?;
+        if self.args.selects_any(&[BenchmarkKind::Writes]) {
             if let Some(cpu_us) = buffered.server_cpu_us {
                 report.add_metric("server CPU of a buffered write", cpu_us, "µs", "");
             }
             self.compare_with_streaming_echo(
                 "buffered write",
                 &buffered,
-                self.message_sizes.1,
+                self.read_and_write_message_sizes.1,
                 "≤ 4",
                 report,
             )
             .await?;
         }
-        if self.args.wants(&[Part::Synced]) {
+        if self.args.selects_any(&[BenchmarkKind::Synced]) {
             let library = self.client_library_target(Durability::Synced);
-            let synced = self.run_node_workload("synced write", Mix::WRITES, library, report).await?;
+            let synced =
+                self.run_node_workload("synced write", RequestMix::WRITES_ONLY, library, report).await?;
             let ratio = synced.rate_per_s / buffered.rate_per_s;
             report.add_metric("synced / buffered write: rate", ratio, "", "≥ 0.7");
         }
         Ok(())
     }
 
-    async fn measure_mixed_workload(&self, report: &mut Report) -> Result<(), CliError> {
-        let mix = self.args.mix().map_err(CliError::Usage)?;
+    async fn measure_mixed_workload(&self, report: &mut BenchReport) -> Result<(), CliError> {
+        let mix = self.args.request_mix().map_err(CliError::Usage)?;
         let durability = match self.args.durability {
             DurabilityLevel::Buffered => Durability::Buffered,
             DurabilityLevel::Synced => Durability::Synced,
         };
-        let load = Workload { offered_rate_per_s: self.args.rate, ..self.workload(mix) };
+        let load = Workload { offered_rate_per_s: self.args.rate, ..self.build_workload(mix) };
         let rate_suffix = self.args.rate.map_or_else(String::new, |rate| format!(", {rate}/s due"));
         let prefix = if self.args.unary { "unary " } else { "" };
         let name = format!(
             "{prefix}mix {}:{}:{} of read, write, touch{rate_suffix}",
-            mix.reads, mix.writes, mix.touches
+            mix.read_weight, mix.write_weight, mix.touch_weight
         );
         let cpu = async || self.cluster.total_cpu_us(&self.client).await;
         let measured = if self.args.unary {
-            let template = RequestTemplate { durability, ..self.template.clone() };
-            load.run(UnaryGrpcTarget { channel: self.channel.clone(), template }, cpu).await?
+            let template = RequestTemplate { durability, ..self.request_template.clone() };
+            load.run(UnaryGrpcTarget { channel: self.first_node_channel.clone(), template }, cpu).await?
         } else {
             load.run(self.client_library_target(durability), cpu).await?
         };
@@ -214,9 +257,9 @@ impl<'a> ThroughputBenchmarks<'a> {
         node_result: &WorkloadResult,
         size: MessageSizes,
         target: &str,
-        report: &mut Report,
+        report: &mut BenchReport,
     ) -> Result<(), CliError> {
-        let Some(echo) = &self.echo else { return Ok(()) };
+        let Some(echo) = &self.echo_server else { return Ok(()) };
         let stream = echo::StreamingEchoTarget::open(&echo.channel(), size).await?;
         let echo_result = self
             .run_echo_workload(&format!("  stream echo of {}", format_message_sizes(size)), stream, report)
@@ -227,37 +270,37 @@ impl<'a> ThroughputBenchmarks<'a> {
             "",
             "",
         );
-        add_cpu_ratio(name, node_result, &echo_result, target, report);
+        add_cpu_ratio_metric(name, node_result, &echo_result, target, report);
         Ok(())
     }
 
     /// Compares the node's CPU time per request with that of Redis. Both servers are measured with hundreds
     /// of concurrent requests.
-    async fn compare_with_redis(&self, report: &mut Report) -> Result<(), CliError> {
-        let Some(redis) = RedisServer::start(self.cluster.state(), Persistence::None).await? else {
+    async fn compare_with_redis(&self, report: &mut BenchReport) -> Result<(), CliError> {
+        let Some(redis) = RedisServer::start(self.cluster.state(), RedisPersistence::Disabled).await? else {
             report
                 .notes
                 .push("skipped the comparison with Redis because redis-server is not installed".into());
             return Ok(());
         };
         let sessions = self.args.sessions;
-        let shape = self.template.shape;
-        redis.populate(sessions, shape).await?;
+        let shape = self.request_template.session_shape;
+        redis.populate_sessions(sessions, shape).await?;
         let read_us = async |transport| redis.measure_read_cpu_us(transport, sessions).await;
         let write_us = async |transport| redis.measure_write_cpu_us(transport, sessions, shape).await;
         let reads = [read_us(RedisTransport::Tls).await?, read_us(RedisTransport::Plaintext).await?];
         let writes = [write_us(RedisTransport::Tls).await?, write_us(RedisTransport::Plaintext).await?];
         let cases = [
-            ("read", Mix::READS, reads, "HGETALL", "≤ 0.9"),
-            ("buffered write", Mix::WRITES, writes, "HSET", "≤ 2.5"),
+            ("read", RequestMix::READS_ONLY, reads, "HGETALL", "≤ 0.9"),
+            ("buffered write", RequestMix::WRITES_ONLY, writes, "HSET", "≤ 2.5"),
         ];
         // Stop Redis before measuring the node.
         drop(redis);
         for (name, mix, [redis_us, plain_us], command, target) in cases {
-            let load = Workload { concurrency: REDIS_COMPARISON_CONCURRENCY, ..self.workload(mix) };
+            let load = Workload { concurrency: REDIS_COMPARISON_CONCURRENCY, ..self.build_workload(mix) };
             let library = self.client_library_target(Durability::Buffered);
             let measured = load.run(library, async || self.cluster.total_cpu_us(&self.client).await).await?;
-            let node_result = record_result(
+            let node_result = add_result_to_report(
                 WorkloadResult::new(&format!("{name}, {REDIS_COMPARISON_CONCURRENCY} callers"), &measured),
                 report,
             );
@@ -275,40 +318,42 @@ impl<'a> ThroughputBenchmarks<'a> {
     fn client_library_target(&self, durability: Durability) -> ClientLibraryTarget {
         ClientLibraryTarget {
             client: self.client.clone(),
-            template: RequestTemplate { durability, ..self.template.clone() },
+            template: RequestTemplate { durability, ..self.request_template.clone() },
         }
     }
 
-    fn workload(&self, mix: Mix) -> Workload {
+    fn build_workload(&self, mix: RequestMix) -> Workload {
         Workload::new(self.args, mix, self.session_distribution.clone())
     }
 
     async fn run_node_workload<T: WorkloadTarget>(
         &self,
         name: &str,
-        mix: Mix,
+        mix: RequestMix,
         target: T,
-        report: &mut Report,
+        report: &mut BenchReport,
     ) -> Result<WorkloadResult, CliError> {
-        let measured =
-            self.workload(mix).run(target, async || self.cluster.total_cpu_us(&self.client).await).await?;
-        Ok(record_result(WorkloadResult::new(name, &measured), report))
+        let measured = self
+            .build_workload(mix)
+            .run(target, async || self.cluster.total_cpu_us(&self.client).await)
+            .await?;
+        Ok(add_result_to_report(WorkloadResult::new(name, &measured), report))
     }
 
     async fn run_echo_workload<T: WorkloadTarget>(
         &self,
         name: &str,
         target: T,
-        report: &mut Report,
+        report: &mut BenchReport,
     ) -> Result<WorkloadResult, CliError> {
-        let cpu = async || self.echo.as_ref().and_then(EchoProcess::cpu_us);
+        let cpu = async || self.echo_server.as_ref().and_then(EchoServerProcess::cpu_us);
         // The echo targets ignore the operation kind, so the mix does not matter.
-        let measured = self.workload(Mix::READS).run(target, cpu).await?;
-        Ok(record_result(WorkloadResult::new(name, &measured), report))
+        let measured = self.build_workload(RequestMix::READS_ONLY).run(target, cpu).await?;
+        Ok(add_result_to_report(WorkloadResult::new(name, &measured), report))
     }
 }
 
-fn record_result(result: WorkloadResult, report: &mut Report) -> WorkloadResult {
+fn add_result_to_report(result: WorkloadResult, report: &mut BenchReport) -> WorkloadResult {
     report.loads.push(result.clone());
     result
 }
@@ -317,12 +362,12 @@ fn format_message_sizes(size: MessageSizes) -> String {
     format!("{} → {} bytes", size.request_bytes, size.response_bytes)
 }
 
-fn add_cpu_ratio(
+fn add_cpu_ratio_metric(
     name: &str,
     node_result: &WorkloadResult,
     echo_result: &WorkloadResult,
     target: &str,
-    report: &mut Report,
+    report: &mut BenchReport,
 ) {
     if let (Some(node_result), Some(echo_result)) =
         (node_result.server_cpu_us, echo_result.server_cpu_us.filter(|echo_result| *echo_result > 0.0))

@@ -12,8 +12,8 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 
 use super::cross_region::CrossRegionBenchmarks;
-use crate::report::Report;
-use crate::sessions::{NAMESPACE, SessionShape};
+use crate::report::BenchReport;
+use crate::sessions::{BENCH_NAMESPACE, SessionShape};
 
 /// The number of concurrently active sessions.
 const SESSION_COUNT: u32 = 2_000;
@@ -23,7 +23,7 @@ const REQUEST_INTERVAL_MS_MIN: u64 = 200;
 const REQUEST_INTERVAL_MS_MAX: u64 = 600;
 /// On average, one in this many requests is a read. The rest are touches, which extend the session's idle
 /// timeout.
-const REQUESTS_PER_READ: u32 = 10;
+const TOTAL_REQUESTS_PER_READ: u32 = 10;
 /// An idle timeout so short that every touch (extension of the timeout) is replicated. A node skips a touch
 /// only within 1/20 of the idle timeout after the previous one, and here all requests are further apart than
 /// that.
@@ -35,7 +35,7 @@ const LONG_IDLE_TIMEOUT_MS: u64 = REQUEST_INTERVAL_MS_MEAN * 180;
 /// replicated touches (1/20 of the idle timeout), so that those touches are spread evenly over time.
 const RAMP_UP_DURATION: Duration = Duration::from_millis(LONG_IDLE_TIMEOUT_MS / 20);
 /// The time from creating the first session until all sessions are active.
-const WARMUP: Duration = RAMP_UP_DURATION.saturating_add(Duration::from_secs(1));
+const WARMUP_DURATION: Duration = RAMP_UP_DURATION.saturating_add(Duration::from_secs(1));
 /// How long traffic is measured. It is long enough for each session to replicate about three touches, even
 /// with `LONG_IDLE_TIMEOUT_MS`.
 const MEASUREMENT_DURATION: Duration = Duration::from_secs(12);
@@ -46,12 +46,12 @@ const PHASE_FINISHED: u8 = 2;
 /// The state that all simulated users share: whether the measurement is running, and how many touch requests
 /// it has counted.
 #[derive(Default)]
-struct TouchCounters {
-    phase: AtomicU8,
-    touches: AtomicU64,
+struct TouchMeasurementState {
+    measurement_phase: AtomicU8,
+    touch_count: AtomicU64,
     /// The number of touch requests that moved their session's expiry time. The other touches changed
     /// nothing, so they were not replicated.
-    replicated_touches: AtomicU64,
+    replicated_touch_count: AtomicU64,
 }
 
 struct TouchTraffic {
@@ -62,7 +62,10 @@ struct TouchTraffic {
 
 /// Measures the cross-region traffic per touch (extension of a session's idle timeout): first when every
 /// touch is replicated, and then when most are skipped.
-pub(super) async fn run(benchmarks: &CrossRegionBenchmarks<'_>, report: &mut Report) -> Result<(), CliError> {
+pub(super) async fn run(
+    benchmarks: &CrossRegionBenchmarks<'_>,
+    report: &mut BenchReport,
+) -> Result<(), CliError> {
     let uncoalesced = measure_touch_traffic(benchmarks, SHORT_IDLE_TIMEOUT_MS).await?;
     let coalesced = measure_touch_traffic(benchmarks, LONG_IDLE_TIMEOUT_MS).await?;
     let unit = "bytes a remote region";
@@ -84,15 +87,15 @@ async fn measure_touch_traffic(
     idle_timeout_ms: u64,
 ) -> Result<TouchTraffic, CliError> {
     let idle_bytes_per_s = benchmarks.measure_idle_bytes_per_s().await?;
-    let counters = TouchCounters::default();
+    let counters = TouchMeasurementState::default();
     let users = stream::iter((0..SESSION_COUNT).map(Ok));
     let user_tasks = users.try_for_each_concurrent(None, |number| {
         simulate_user(benchmarks, number, idle_timeout_ms, &counters)
     });
     let sent_bytes = measure_sent_bytes(benchmarks, &counters, idle_bytes_per_s);
     let ((), sent_bytes) = tokio::try_join!(user_tasks, sent_bytes)?;
-    let touches = counters.touches.load(Ordering::Relaxed).max(1) as f64;
-    let replicated = counters.replicated_touches.load(Ordering::Relaxed) as f64;
+    let touches = counters.touch_count.load(Ordering::Relaxed).max(1) as f64;
+    let replicated = counters.replicated_touch_count.load(Ordering::Relaxed) as f64;
     Ok(TouchTraffic {
         bytes_per_touch: sent_bytes / touches / benchmarks.remote_region_count(),
         replicated_fraction: replicated / touches,
@@ -103,17 +106,17 @@ async fn measure_touch_traffic(
 /// the background traffic that an idle cluster sends.
 async fn measure_sent_bytes(
     benchmarks: &CrossRegionBenchmarks<'_>,
-    counters: &TouchCounters,
+    counters: &TouchMeasurementState,
     idle_per_s: f64,
 ) -> Result<f64, CliError> {
-    tokio::time::sleep(WARMUP).await;
-    let before = benchmarks.sent_bytes().await?;
+    tokio::time::sleep(WARMUP_DURATION).await;
+    let before = benchmarks.cross_region_sent_bytes().await?;
     let started = host::now();
-    counters.phase.store(PHASE_MEASURING, Ordering::Relaxed);
+    counters.measurement_phase.store(PHASE_MEASURING, Ordering::Relaxed);
     tokio::time::sleep(MEASUREMENT_DURATION).await;
-    counters.phase.store(PHASE_FINISHED, Ordering::Relaxed);
+    counters.measurement_phase.store(PHASE_FINISHED, Ordering::Relaxed);
     benchmarks.wait_for_replication().await?;
-    Ok(benchmarks.sent_bytes().await? - before - idle_per_s * started.elapsed().as_secs_f64())
+    Ok(benchmarks.cross_region_sent_bytes().await? - before - idle_per_s * started.elapsed().as_secs_f64())
 }
 
 /// Simulates a user who creates a session and then sends requests at random intervals until the measurement
@@ -122,7 +125,7 @@ async fn simulate_user(
     benchmarks: &CrossRegionBenchmarks<'_>,
     number: u32,
     idle_timeout_ms: u64,
-    counters: &TouchCounters,
+    counters: &TouchMeasurementState,
 ) -> Result<(), CliError> {
     tokio::time::sleep(RAMP_UP_DURATION * number / SESSION_COUNT).await;
     let mut rng = host::new_rng();
@@ -133,19 +136,21 @@ async fn simulate_user(
         next_request_at +=
             Duration::from_millis(rng.random_range(REQUEST_INTERVAL_MS_MIN..=REQUEST_INTERVAL_MS_MAX));
         tokio::time::sleep_until(next_request_at).await;
-        let phase = counters.phase.load(Ordering::Relaxed);
+        let phase = counters.measurement_phase.load(Ordering::Relaxed);
         if phase == PHASE_FINISHED {
             return Ok(());
         }
-        if rng.random_range(0..REQUESTS_PER_READ) == 0 {
-            benchmarks.writer_client().get(NAMESPACE, &id).await?;
+        if rng.random_range(0..TOTAL_REQUESTS_PER_READ) == 0 {
+            benchmarks.writer_client().get(BENCH_NAMESPACE, &id).await?;
             continue;
         }
         let before_ms = expires_at_ms;
-        expires_at_ms = benchmarks.writer_client().touch(NAMESPACE, &id).await?.expires_at_ms;
+        expires_at_ms = benchmarks.writer_client().touch(BENCH_NAMESPACE, &id).await?.expires_at_ms;
         if phase == PHASE_MEASURING {
-            counters.touches.fetch_add(1, Ordering::Relaxed);
-            counters.replicated_touches.fetch_add(u64::from(expires_at_ms != before_ms), Ordering::Relaxed);
+            counters.touch_count.fetch_add(1, Ordering::Relaxed);
+            counters
+                .replicated_touch_count
+                .fetch_add(u64::from(expires_at_ms != before_ms), Ordering::Relaxed);
         }
     }
 }
@@ -158,6 +163,7 @@ async fn create_session(
         attribute_count: benchmarks.args().fields,
         value_bytes: benchmarks.args().value_bytes,
     };
-    let create = benchmarks.writer_client().create(NAMESPACE).changes(content.set_all_attributes());
+    let create =
+        benchmarks.writer_client().create(BENCH_NAMESPACE).changes(content.changes_for_all_attributes());
     Ok(create.idle_timeout_ms(idle_timeout_ms).await?.id)
 }

@@ -15,7 +15,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
-use super::codec::{RawBytesCodec, STREAM_PATH, UNARY_PATH, build_request};
+use super::codec::{RawBytesCodec, STREAM_METHOD_PATH, UNARY_METHOD_PATH, build_request};
 use crate::workload::{Operation, WorkloadTarget};
 
 /// The number of gRPC streams to open to the echo server. It equals the client library's default number of
@@ -23,7 +23,7 @@ use crate::workload::{Operation, WorkloadTarget};
 const STREAM_COUNT: usize = 2;
 /// The capacity of each stream's request queue. It exceeds the maximum number of concurrent workers, so the
 /// queue never fills up.
-const QUEUED_REQUESTS_MAX: usize = 1 << 17;
+const QUEUED_REQUESTS_PER_STREAM_MAX: usize = 1 << 17;
 
 /// The sizes of a request and its response.
 #[derive(Clone, Copy, Debug)]
@@ -37,8 +37,8 @@ pub(crate) struct MessageSizes {
 /// Sends each of a workload's operations to the echo server as one unary gRPC request.
 pub(crate) struct UnaryEchoTarget {
     channel: Channel,
-    request: Bytes,
-    response_bytes: usize,
+    request_payload: Bytes,
+    expected_response_bytes: usize,
 }
 
 impl UnaryEchoTarget {
@@ -46,8 +46,8 @@ impl UnaryEchoTarget {
     pub(crate) fn new(channel: Channel, sizes: MessageSizes) -> Self {
         Self {
             channel,
-            request: build_request(sizes.request_bytes, sizes.response_bytes),
-            response_bytes: sizes.response_bytes,
+            request_payload: build_request(sizes.request_bytes, sizes.response_bytes),
+            expected_response_bytes: sizes.response_bytes,
         }
     }
 }
@@ -56,10 +56,10 @@ impl WorkloadTarget for UnaryEchoTarget {
     async fn execute(&self, _: Operation) -> Result<(), String> {
         let mut grpc = Grpc::new(self.channel.clone());
         grpc.ready().await.map_err(|error| error.to_string())?;
-        let request = Request::new(self.request.clone());
-        let response = grpc.unary(request, PathAndQuery::from_static(UNARY_PATH), RawBytesCodec).await;
+        let request = Request::new(self.request_payload.clone());
+        let response = grpc.unary(request, PathAndQuery::from_static(UNARY_METHOD_PATH), RawBytesCodec).await;
         let bytes = response.map_err(|status| status.to_string())?.get_ref().len();
-        if bytes == self.response_bytes {
+        if bytes == self.expected_response_bytes {
             Ok(())
         } else {
             Err(format!("the echo server returned an unexpected size of {bytes} bytes"))
@@ -71,15 +71,15 @@ impl WorkloadTarget for UnaryEchoTarget {
 pub(crate) struct StreamingEchoTarget {
     streams: Vec<EchoStream>,
     next_stream_index: AtomicUsize,
-    request: Bytes,
+    request_payload: Bytes,
 }
 
 /// One bidirectional stream to the echo server. Responses arrive in request order.
 struct EchoStream {
-    requests: mpsc::Sender<Bytes>,
+    request_tx: mpsc::Sender<Bytes>,
     /// One channel sender per request in flight, oldest first. Each sender wakes the worker that waits for
     /// that request's response.
-    waiters: Arc<Mutex<VecDeque<oneshot::Sender<()>>>>,
+    response_waiters: Arc<Mutex<VecDeque<oneshot::Sender<()>>>>,
 }
 
 impl StreamingEchoTarget {
@@ -92,7 +92,7 @@ impl StreamingEchoTarget {
         Ok(Self {
             streams,
             next_stream_index: AtomicUsize::new(0),
-            request: build_request(sizes.request_bytes, sizes.response_bytes),
+            request_payload: build_request(sizes.request_bytes, sizes.response_bytes),
         })
     }
 }
@@ -104,8 +104,8 @@ impl WorkloadTarget for StreamingEchoTarget {
         let (sender, response_received) = oneshot::channel();
         {
             // Hold the lock while sending, so that waiters are queued in the same order as their requests.
-            let mut waiting = stream.waiters.lock();
-            stream.requests.try_send(self.request.clone()).map_err(|error| error.to_string())?;
+            let mut waiting = stream.response_waiters.lock();
+            stream.request_tx.try_send(self.request_payload.clone()).map_err(|error| error.to_string())?;
             waiting.push_back(sender);
         }
         response_received.await.map_err(|_| "the echo server closed the stream".to_owned())
@@ -114,16 +114,16 @@ impl WorkloadTarget for StreamingEchoTarget {
 
 impl EchoStream {
     async fn open(channel: &Channel, response_bytes: usize) -> Result<Self, CliError> {
-        let (requests, queue) = mpsc::channel(QUEUED_REQUESTS_MAX);
-        let failed = |error: String| CliError::Failed(format!("the echo server failed: {error}"));
+        let (request_tx, queue) = mpsc::channel(QUEUED_REQUESTS_PER_STREAM_MAX);
+        let failed = |error: String| CliError::Other(format!("the echo server failed: {error}"));
         let mut grpc = Grpc::new(channel.clone());
         grpc.ready().await.map_err(|error| failed(error.to_string()))?;
-        let path = PathAndQuery::from_static(STREAM_PATH);
+        let path = PathAndQuery::from_static(STREAM_METHOD_PATH);
         let opened = grpc.streaming(Request::new(ReceiverStream::new(queue)), path, RawBytesCodec).await;
         let responses = opened.map_err(|status| failed(status.to_string()))?.into_inner();
-        let waiters = Arc::new(Mutex::new(VecDeque::new()));
-        host::spawn(dispatch_responses(responses, response_bytes, waiters.clone()));
-        Ok(Self { requests, waiters })
+        let response_waiters = Arc::new(Mutex::new(VecDeque::new()));
+        host::spawn(dispatch_responses(responses, response_bytes, response_waiters.clone()));
+        Ok(Self { request_tx, response_waiters })
     }
 }
 

@@ -5,25 +5,25 @@ use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 /// The gRPC path of the unary echo method.
-pub(super) const UNARY_PATH: &str = "/sojourn.bench.Echo/Unary";
+pub(super) const UNARY_METHOD_PATH: &str = "/sojourn.bench.Echo/Unary";
 /// The gRPC path of the streaming echo method.
-pub(super) const STREAM_PATH: &str = "/sojourn.bench.Echo/Stream";
+pub(super) const STREAM_METHOD_PATH: &str = "/sojourn.bench.Echo/Stream";
 /// The maximum size of an echo response, in bytes.
 pub(super) const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// The size of the request header, which contains the desired response size as a little-endian `u32`.
-const HEADER_BYTES: usize = 4;
+const REQUEST_HEADER_BYTES: usize = 4;
 
 /// Builds a request of `request_bytes` bytes that asks for a response of `response_bytes` bytes.
 pub(super) fn build_request(request_bytes: usize, response_bytes: usize) -> Bytes {
     let response_bytes = u32::try_from(response_bytes.min(RESPONSE_BYTES_MAX)).unwrap_or(0);
     let mut request = response_bytes.to_le_bytes().to_vec();
-    request.resize(request_bytes.max(HEADER_BYTES), 0x5a);
+    request.resize(request_bytes.max(REQUEST_HEADER_BYTES), 0x5a);
     request.into()
 }
 
 /// Returns the response size in the request's header, capped at `RESPONSE_BYTES_MAX`.
 pub(super) fn requested_response_bytes(request: &Bytes) -> usize {
-    let header = request.first_chunk::<HEADER_BYTES>().copied().unwrap_or_default();
+    let header = request.first_chunk::<REQUEST_HEADER_BYTES>().copied().unwrap_or_default();
     (u32::from_le_bytes(header) as usize).min(RESPONSE_BYTES_MAX)
 }
 

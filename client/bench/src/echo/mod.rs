@@ -28,31 +28,31 @@ pub async fn run(args: EchoArgs, output: &Output) -> Result<(), CliError> {
     let tls = tls::server_config(&args.ca, &args.cert, &args.key)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
         .await
-        .map_err(|error| CliError::io("cannot listen", error))?;
-    let address = listener.local_addr().map_err(|error| CliError::io("cannot listen", error))?;
-    output.print_raw(format!("{address}\n").as_bytes());
+        .map_err(|error| CliError::from_io_error("cannot listen", error))?;
+    let address = listener.local_addr().map_err(|error| CliError::from_io_error("cannot listen", error))?;
+    output.print_unescaped(format!("{address}\n").as_bytes());
     // Stdin closes however the parent process exits, so the echo server never outlives it.
     let parent_exited =
         tokio::task::spawn_blocking(|| std::io::stdin().lines().map_while(Result::ok).for_each(drop));
     tokio::select! {
-        served = server::serve(listener, tls) => served.map_err(|error| CliError::Failed(error.to_string())),
+        served = server::serve(listener, tls) => served.map_err(|error| CliError::Other(error.to_string())),
         _ = parent_exited => Ok(()),
     }
 }
 
 /// The echo server's child process, which is killed on drop.
-pub(crate) struct EchoProcess {
+pub(crate) struct EchoServerProcess {
     child: Child,
     channel: Channel,
 }
 
-impl EchoProcess {
+impl EchoServerProcess {
     /// Starts the echo server with the certificate of the cluster's first node, and connects to it.
     pub(crate) async fn start(state: &ClusterState) -> Result<Self, CliError> {
         let first_node_name = state.nodes.first().map(|node| node.name.as_str()).unwrap_or_default();
         let file = |extension: &str| state.ca_file.with_file_name(format!("{first_node_name}.{extension}"));
         let binary = std::env::current_exe()
-            .map_err(|error| CliError::io("cannot locate the current executable", error))?;
+            .map_err(|error| CliError::from_io_error("cannot locate the current executable", error))?;
         let mut child = Command::new(binary)
             .arg("bench-echo")
             .arg("--ca")
@@ -66,7 +66,7 @@ impl EchoProcess {
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
-            .map_err(|error| CliError::io("cannot start the echo server", error))?;
+            .map_err(|error| CliError::from_io_error("cannot start the echo server", error))?;
         let address = read_listen_address(&mut child).await?;
         let channel = tls::connect_channel(state, &address).await?;
         Ok(Self { child, channel })
@@ -79,7 +79,7 @@ impl EchoProcess {
 
     /// Returns the CPU time that the echo server has used, in microseconds.
     pub(crate) fn cpu_us(&self) -> Option<u64> {
-        procfs::cpu_us(self.child.id()?)
+        procfs::cpu_time_us(self.child.id()?)
     }
 }
 
@@ -87,10 +87,10 @@ async fn read_listen_address(child: &mut Child) -> Result<String, CliError> {
     let mut line = String::new();
     if let Some(stdout) = child.stdout.take() {
         let read = BufReader::new(stdout).read_line(&mut line).await;
-        read.map_err(|error| CliError::io("cannot read from the echo server", error))?;
+        read.map_err(|error| CliError::from_io_error("cannot read from the echo server", error))?;
     }
     match line.trim() {
-        "" => Err(CliError::Failed("the echo server did not start".into())),
+        "" => Err(CliError::Other("the echo server did not start".into())),
         address => Ok(address.to_owned()),
     }
 }

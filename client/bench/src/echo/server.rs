@@ -25,7 +25,9 @@ use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::codec::{RESPONSE_BYTES_MAX, RawBytesCodec, STREAM_PATH, UNARY_PATH, requested_response_bytes};
+use super::codec::{
+    RESPONSE_BYTES_MAX, RawBytesCodec, STREAM_METHOD_PATH, UNARY_METHOD_PATH, requested_response_bytes,
+};
 use crate::tls::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 
 /// Serves echo requests on `listener` until the future is dropped.
@@ -94,8 +96,8 @@ impl Service<http::Request<Body>> for EchoService {
         Box::pin(async move {
             let mut grpc = Grpc::new(RawBytesCodec);
             Ok(match request.uri().path() {
-                UNARY_PATH => grpc.unary(echo, request).await,
-                STREAM_PATH => grpc.streaming(echo, request).await,
+                UNARY_METHOD_PATH => grpc.unary(echo, request).await,
+                STREAM_METHOD_PATH => grpc.streaming(echo, request).await,
                 _ => Status::unimplemented("unknown echo method").into_http(),
             })
         })

@@ -12,7 +12,7 @@ const ANY_OPERATION: Operation =
 
 fn cluster_state_with_certificates(dir: &Path) -> ClusterState {
     let state = ClusterState::new(dir, vec!["eu".into()], 1, 7001);
-    TlsDir::new(dir.join("tls")).ensure_certificates("dev", &[("eu".into(), "eu-1".into())]).unwrap();
+    TlsDir::new(dir.join("tls")).ensure_certificates_exist("dev", &[("eu".into(), "eu-1".into())]).unwrap();
     state
 }
 

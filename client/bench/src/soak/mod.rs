@@ -69,7 +69,7 @@ struct SoakReport {
 /// Runs simulated users until the duration elapses or the process receives Ctrl-C or SIGTERM. Then verifies
 /// that every region has all acknowledged writes.
 pub async fn run(location: &ClusterLocation, args: SoakArgs, output: &Output) -> Result<(), CliError> {
-    let state = location.load_state().await?;
+    let state = location.load_cluster_state().await?;
     let stop = Arc::new(AtomicBool::new(false));
     let mut users = JoinSet::new();
     for region in &state.regions {
@@ -81,17 +81,17 @@ pub async fn run(location: &ClusterLocation, args: SoakArgs, output: &Output) ->
         }
     }
     output.print_note(format!("running {} simulated users in {}", users.len(), state.regions.join(", ")));
-    let mut terminate =
-        signal(SignalKind::terminate()).map_err(|error| CliError::io("cannot wait for signals", error))?;
+    let mut terminate = signal(SignalKind::terminate())
+        .map_err(|error| CliError::from_io_error("cannot wait for signals", error))?;
     tokio::select! {
         () = tokio::time::sleep(args.duration.unwrap_or_default()), if args.duration.is_some() => {}
         () = wait_for_shutdown_signal(&mut terminate) => {}
     }
     stop.store(true, Ordering::Relaxed);
     tokio::select! {
-        report = collect_and_verify(location, &args.namespace, users, output) => print_and_check_report(report?, output),
+        report = join_users_and_verify_regions(location, &args.namespace, users, output) => print_and_check_report(report?, output),
         // A further signal skips the rest of the verification.
-        () = wait_for_shutdown_signal(&mut terminate) => Err(CliError::Failed("interrupted before every region was verified".to_owned())),
+        () = wait_for_shutdown_signal(&mut terminate) => Err(CliError::Other("interrupted before every region was verified".to_owned())),
     }
 }
 
@@ -104,7 +104,7 @@ async fn wait_for_shutdown_signal(terminate: &mut Signal) {
 }
 
 /// Waits for the simulated users to finish, and verifies their sessions in every region.
-async fn collect_and_verify(
+async fn join_users_and_verify_regions(
     location: &ClusterLocation,
     namespace: &str,
     mut users: JoinSet<(RequestStats, Vec<TrackedSession>)>,
@@ -113,7 +113,7 @@ async fn collect_and_verify(
     let mut calls = RequestStats::default();
     let mut tracked = Vec::new();
     while let Some(user) = users.join_next().await {
-        let (user_stats, sessions) = user.map_err(|error| CliError::Failed(error.to_string()))?;
+        let (user_stats, sessions) = user.map_err(|error| CliError::Other(error.to_string()))?;
         calls.merge(user_stats);
         tracked.extend(sessions);
     }
@@ -123,7 +123,7 @@ async fn collect_and_verify(
         tracked.len()
     ));
     // Reload the state, because regions may have been added or removed during the run.
-    let state = location.load_state().await?;
+    let state = location.load_cluster_state().await?;
     let mut regions = BTreeMap::new();
     for region in &state.regions {
         let client = connect_to_region(&state, Some(region), REQUEST_TIMEOUT).await?;
@@ -182,7 +182,7 @@ fn print_and_check_report(report: SoakReport, output: &Output) -> Result<(), Cli
     if failed == 0 && report.regions.values().all(|anomalies| *anomalies == RegionAnomalies::default()) {
         return Ok(());
     }
-    Err(CliError::Failed(
+    Err(CliError::Other(
         "some requests failed, or a region's sessions differ from what was acknowledged".to_owned(),
     ))
 }

@@ -12,15 +12,15 @@ use tokio::time::MissedTickBehavior;
 use super::{RequestStats, elapsed_ms};
 
 /// The name of the session counter that a simulated user increments each time it uses a session.
-pub(super) const VISITS_COUNTER: &str = "visits";
+pub(super) const VISITS_COUNTER_NAME: &str = "visits";
 
 /// The interval between a simulated user's rounds of activity. In each round, the user sends up to five
 /// requests.
-const ROUND_INTERVAL: Duration = Duration::from_millis(50);
+const ACTIVITY_ROUND_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The maximum number of live sessions per simulated user. Above this limit, the user revokes its oldest
 /// session.
-const LIVE_SESSIONS_MAX: usize = 200;
+const LIVE_SESSIONS_PER_USER_MAX: usize = 200;
 
 /// A simulated user logs out once in this many rounds of activity, even if it has fewer than
 /// [`LIVE_SESSIONS_PER_USER_MAX`] sessions. Short runs therefore check logouts too.
@@ -28,7 +28,7 @@ const ROUNDS_PER_LOGOUT: usize = 4;
 
 /// The maximum number of sessions that a simulated user creates in total. After that, the user only reuses
 /// its existing sessions.
-const SESSIONS_MAX: usize = 20_000;
+const CREATED_SESSIONS_PER_USER_MAX: usize = 20_000;
 
 /// The consistency level of creates, increments and logouts. A quorum ensures that losing one node loses no
 /// acknowledged write.
@@ -41,7 +41,7 @@ enum RevocationState {
     /// The revocation was acknowledged.
     Revoked,
     /// The revocation request failed, so it may or may not have been applied.
-    Unknown,
+    OutcomeUnknown,
 }
 
 /// A session's expected state, based on the responses that its simulated user received.
@@ -49,40 +49,40 @@ enum RevocationState {
 pub(crate) struct TrackedSession {
     pub(super) id: SessionId,
     /// The number of acknowledged increments of the session's counter.
-    acknowledged_visits: i64,
+    acknowledged_increments: i64,
     /// The number of increments of the session's counter that returned an error, but may still have been
     /// applied.
-    unacknowledged_visits: i64,
-    revocation: RevocationState,
+    unacknowledged_increments: i64,
+    revocation_state: RevocationState,
 }
 
 /// A way in which a region's copy of a session contradicts the acknowledged writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SessionAnomaly {
-    Lost,
+    LostSessionOrWrite,
     DuplicatedWrite,
-    Resurrected,
+    LiveAfterLogout,
 }
 
 impl TrackedSession {
     pub(super) fn is_revoked(&self) -> bool {
-        self.revocation == RevocationState::Revoked
+        self.revocation_state == RevocationState::Revoked
     }
 
     /// Compares the session's counter in one region with the acknowledged writes, and returns any
     /// contradiction. `visits` is the counter's value, or `None` if the region reports no live session.
     pub(super) fn detect_anomaly(&self, visits: Option<i64>) -> Option<SessionAnomaly> {
-        match (self.revocation, visits) {
-            (RevocationState::Revoked, Some(_)) => Some(SessionAnomaly::Resurrected),
-            (RevocationState::NotRevoked, None) => Some(SessionAnomaly::Lost),
-            (RevocationState::Revoked | RevocationState::Unknown, None) => None,
-            (RevocationState::NotRevoked | RevocationState::Unknown, Some(visits))
-                if visits < self.acknowledged_visits =>
+        match (self.revocation_state, visits) {
+            (RevocationState::Revoked, Some(_)) => Some(SessionAnomaly::LiveAfterLogout),
+            (RevocationState::NotRevoked, None) => Some(SessionAnomaly::LostSessionOrWrite),
+            (RevocationState::Revoked | RevocationState::OutcomeUnknown, None) => None,
+            (RevocationState::NotRevoked | RevocationState::OutcomeUnknown, Some(visits))
+                if visits < self.acknowledged_increments =>
             {
-                Some(SessionAnomaly::Lost)
+                Some(SessionAnomaly::LostSessionOrWrite)
             }
-            (RevocationState::NotRevoked | RevocationState::Unknown, Some(visits)) => (visits
-                > self.acknowledged_visits + self.unacknowledged_visits)
+            (RevocationState::NotRevoked | RevocationState::OutcomeUnknown, Some(visits)) => (visits
+                > self.acknowledged_increments + self.unacknowledged_increments)
                 .then_some(SessionAnomaly::DuplicatedWrite),
         }
     }
@@ -94,14 +94,14 @@ pub(super) struct SimulatedUser {
     stats: RequestStats,
     sessions: Vec<TrackedSession>,
     /// The number of sessions that this user has tried to revoke. They are the first entries of `sessions`.
-    revoked_count: usize,
+    revocations_sent: usize,
 }
 
 impl SimulatedUser {
     pub(super) fn new(client: Client, namespace: &str) -> Self {
         let namespace = namespace.to_owned();
         let stats = RequestStats::default();
-        Self { client, namespace, stats, sessions: Vec::new(), revoked_count: 0 }
+        Self { client, namespace, stats, sessions: Vec::new(), revocations_sent: 0 }
     }
 
     /// Sends requests until `stop` is set, and returns the request statistics and the tracked sessions.
@@ -109,22 +109,24 @@ impl SimulatedUser {
         mut self,
         stop: Arc<AtomicBool>,
     ) -> (RequestStats, Vec<TrackedSession>) {
-        let mut rounds = tokio::time::interval(ROUND_INTERVAL);
+        let mut rounds = tokio::time::interval(ACTIVITY_ROUND_INTERVAL);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut round = 0;
         while !stop.load(Ordering::Relaxed) {
             rounds.tick().await;
-            if self.sessions.len() < SESSIONS_MAX {
+            if self.sessions.len() < CREATED_SESSIONS_PER_USER_MAX {
                 self.create_session().await;
             }
-            let live = self.sessions.len() - self.revoked_count;
+            let live = self.sessions.len() - self.revocations_sent;
             round += 1;
             // `checked_rem` returns `None` if there are no live sessions to visit.
             if let Some(index) = (round * 7usize).checked_rem(live) {
-                self.visit_session(self.revoked_count + index).await;
+                self.visit_session(self.revocations_sent + index).await;
             }
-            if live > LIVE_SESSIONS_MAX
-                || (live > 1 && round % ROUNDS_PER_LOGOUT == 0 && self.sessions.len() < SESSIONS_MAX)
+            if live > LIVE_SESSIONS_PER_USER_MAX
+                || (live > 1
+                    && round % ROUNDS_PER_LOGOUT == 0
+                    && self.sessions.len() < CREATED_SESSIONS_PER_USER_MAX)
             {
                 self.revoke_oldest_session().await;
             }
@@ -138,9 +140,9 @@ impl SimulatedUser {
         if let Some(created) = self.stats.track_request(created.into_future()).await {
             self.sessions.push(TrackedSession {
                 id: created.id,
-                acknowledged_visits: 0,
-                unacknowledged_visits: 0,
-                revocation: RevocationState::NotRevoked,
+                acknowledged_increments: 0,
+                unacknowledged_increments: 0,
+                revocation_state: RevocationState::NotRevoked,
             });
         }
     }
@@ -149,11 +151,11 @@ impl SimulatedUser {
         let client = self.client.clone();
         let id = self.sessions[index].id.clone();
         let increment = client
-            .update(&self.namespace, &id, Changes::new().add(VISITS_COUNTER, 1))
+            .update(&self.namespace, &id, Changes::new().add(VISITS_COUNTER_NAME, 1))
             .consistency(WRITE_CONSISTENCY);
         match self.stats.track_increment(increment.into_future()).await {
-            Some(_) => self.sessions[index].acknowledged_visits += 1,
-            None => self.sessions[index].unacknowledged_visits += 1,
+            Some(_) => self.sessions[index].acknowledged_increments += 1,
+            None => self.sessions[index].unacknowledged_increments += 1,
         }
         self.stats.track_request(client.get(&self.namespace, &id).into_future()).await;
         self.stats.track_request(client.touch(&self.namespace, &id).into_future()).await;
@@ -161,18 +163,18 @@ impl SimulatedUser {
 
     async fn revoke_oldest_session(&mut self) {
         let client = self.client.clone();
-        let id = self.sessions[self.revoked_count].id.clone();
+        let id = self.sessions[self.revocations_sent].id.clone();
         let revoke_request = client.revoke(&self.namespace, &id, "logout").consistency(WRITE_CONSISTENCY);
         let is_acknowledged = self.stats.track_request(revoke_request.into_future()).await.is_some();
-        self.sessions[self.revoked_count].revocation =
-            if is_acknowledged { RevocationState::Revoked } else { RevocationState::Unknown };
-        self.revoked_count += 1;
+        self.sessions[self.revocations_sent].revocation_state =
+            if is_acknowledged { RevocationState::Revoked } else { RevocationState::OutcomeUnknown };
+        self.revocations_sent += 1;
     }
 }
 
 impl RequestStats {
     async fn track_request<T>(&mut self, request: impl Future<Output = Result<T, Error>>) -> Option<T> {
-        let outcome = self.time_request(request).await;
+        let outcome = self.count_and_time_request(request).await;
         outcome.map_err(|error| self.record_error(&error)).ok()
     }
 
@@ -180,7 +182,7 @@ impl RequestStats {
     /// instead of a failure, because the client does not retry an increment at another node, which could
     /// apply it twice.
     async fn track_increment<T>(&mut self, request: impl Future<Output = Result<T, Error>>) -> Option<T> {
-        match self.time_request(request).await {
+        match self.count_and_time_request(request).await {
             Err(Error::Unavailable(_) | Error::DeadlineExceeded) => {
                 self.unknown += 1;
                 None
@@ -189,7 +191,7 @@ impl RequestStats {
         }
     }
 
-    async fn time_request<T>(&mut self, request: impl Future<Output = T>) -> T {
+    async fn count_and_time_request<T>(&mut self, request: impl Future<Output = T>) -> T {
         let started_at = host::now();
         let outcome = request.await;
         self.calls += 1;
@@ -212,21 +214,21 @@ mod tests {
 
     #[test]
     fn detects_anomalies_against_acknowledged_writes() {
-        let tracked = |revocation| TrackedSession {
+        let tracked = |revocation_state| TrackedSession {
             id: SessionId::from("x".to_owned()),
-            acknowledged_visits: 3,
-            unacknowledged_visits: 1,
-            revocation,
+            acknowledged_increments: 3,
+            unacknowledged_increments: 1,
+            revocation_state,
         };
-        let anomalies = |revocation| {
+        let anomalies = |revocation_state| {
             [None, Some(2), Some(3), Some(4), Some(5)]
-                .map(|visits| tracked(revocation).detect_anomaly(visits))
+                .map(|visits| tracked(revocation_state).detect_anomaly(visits))
         };
-        let lost = Some(SessionAnomaly::Lost);
+        let lost = Some(SessionAnomaly::LostSessionOrWrite);
         let doubled = Some(SessionAnomaly::DuplicatedWrite);
-        let back = Some(SessionAnomaly::Resurrected);
+        let back = Some(SessionAnomaly::LiveAfterLogout);
         assert_eq!(anomalies(RevocationState::NotRevoked), [lost, lost, None, None, doubled]);
-        assert_eq!(anomalies(RevocationState::Unknown), [None, lost, None, None, doubled]);
+        assert_eq!(anomalies(RevocationState::OutcomeUnknown), [None, lost, None, None, doubled]);
         assert_eq!(anomalies(RevocationState::Revoked), [None, back, back, back, back]);
     }
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use sojourn_client::{Client, Error, Read};
 use sojourn_toolkit::host;
 
-use super::user::{SessionAnomaly, TrackedSession, VISITS_COUNTER};
+use super::user::{SessionAnomaly, TrackedSession, VISITS_COUNTER_NAME};
 use super::{RegionAnomalies, elapsed_ms};
 
 /// The number of sessions read in one batch request.
-const BATCH_SIZE: usize = 200;
+const SESSIONS_PER_BATCH_READ: usize = 200;
 
 /// How long to wait for replication to deliver outstanding writes, in milliseconds.
 const REPLICATION_TIMEOUT_MS: u64 = 60_000;
@@ -27,7 +27,7 @@ pub(super) async fn verify_region(
     let started_at = host::now();
     while !unverified.is_empty() && elapsed_ms(started_at) < REPLICATION_TIMEOUT_MS {
         anomalies = Vec::new();
-        for batch in unverified.chunks(BATCH_SIZE) {
+        for batch in unverified.chunks(SESSIONS_PER_BATCH_READ) {
             anomalies.extend(find_anomalies(client, namespace, batch).await);
         }
         unverified = anomalies.iter().map(|(tracked, _)| *tracked).collect();
@@ -37,9 +37,9 @@ pub(super) async fn verify_region(
     }
     let count = |kind| anomalies.iter().filter(|(_, seen)| *seen == kind).count();
     RegionAnomalies {
-        lost: count(SessionAnomaly::Lost),
+        lost: count(SessionAnomaly::LostSessionOrWrite),
         doubled: count(SessionAnomaly::DuplicatedWrite),
-        back: count(SessionAnomaly::Resurrected),
+        back: count(SessionAnomaly::LiveAfterLogout),
     }
 }
 
@@ -51,14 +51,14 @@ async fn find_anomalies<'k>(
     let ids: Vec<_> = batch.iter().map(|tracked| tracked.id.clone()).collect();
     let Ok(results) = client.batch_get(namespace, &ids).await else {
         // If the read fails, the region has not proved that it has these sessions.
-        return batch.iter().map(|tracked| (*tracked, SessionAnomaly::Lost)).collect();
+        return batch.iter().map(|tracked| (*tracked, SessionAnomaly::LostSessionOrWrite)).collect();
     };
     let check_session = |(tracked, result): (&&'k TrackedSession, Result<Read, Error>)| {
         let anomaly = match result {
-            Ok(found) => tracked.detect_anomaly(Some(found.session.counter(VISITS_COUNTER))),
+            Ok(found) => tracked.detect_anomaly(Some(found.session.counter(VISITS_COUNTER_NAME))),
             Err(error) if error.is_gone() => tracked.detect_anomaly(None),
             // Any other error proves neither that a session is intact nor that its logout has arrived.
-            Err(_) => Some(SessionAnomaly::Lost),
+            Err(_) => Some(SessionAnomaly::LostSessionOrWrite),
         };
         Some((*tracked, anomaly?))
     };

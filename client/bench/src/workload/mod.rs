@@ -17,13 +17,13 @@ use sojourn_toolkit::host;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::recorder::Recorder;
+use self::recorder::LatencyRecorder;
 pub(crate) use self::recorder::new_latency_histogram;
-pub(crate) use self::zipf::Zipf;
-use crate::args::{BenchArgs, Mix};
+pub(crate) use self::zipf::ZipfDistribution;
+use crate::args::{BenchArgs, RequestMix};
 
 /// How long to wait for in-flight requests after the measurement ends.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const IN_FLIGHT_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The type of request that an operation sends.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -63,41 +63,41 @@ pub(crate) struct Workload {
     /// `None`, each worker sends its next request as soon as it has a response (a closed loop).
     pub(crate) offered_rate_per_s: Option<u32>,
     /// How long the workload runs before the measurement starts.
-    pub(crate) warmup: Duration,
+    pub(crate) warmup_duration: Duration,
     /// How long the measurement lasts, excluding the warm-up.
-    pub(crate) duration: Duration,
+    pub(crate) measurement_duration: Duration,
     /// The relative weights of read, write and touch requests.
-    pub(crate) mix: Mix,
+    pub(crate) request_mix: RequestMix,
     /// The distribution from which each request's session is drawn.
-    pub(crate) session_distribution: Arc<Zipf>,
+    pub(crate) session_distribution: Arc<ZipfDistribution>,
 }
 
 /// The raw results of running a workload.
 #[derive(Debug)]
-pub(crate) struct Measurement {
+pub(crate) struct WorkloadMeasurement {
     /// The latencies of successful requests, in microseconds. If requests are sent at a fixed rate, latency
     /// counts from the scheduled send time, so it includes queuing.
-    pub(crate) latency_us: Histogram<u64>,
+    pub(crate) latency_histogram_us: Histogram<u64>,
     /// The number of failed requests.
-    pub(crate) errors: u64,
+    pub(crate) error_count: u64,
     /// The error message of the first failed request.
     pub(crate) first_error: Option<String>,
     /// The actual duration of the measurement.
     pub(crate) elapsed: Duration,
     /// The CPU time that the server used during the measurement, in microseconds.
-    pub(crate) cpu_us: Option<u64>,
+    pub(crate) server_cpu_us: Option<u64>,
 }
 
-impl Measurement {
+impl WorkloadMeasurement {
     /// Returns the number of successful requests per second.
     pub(crate) fn throughput_per_s(&self) -> f64 {
-        self.latency_us.len() as f64 / self.elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
+        self.latency_histogram_us.len() as f64 / self.elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
     }
 
     /// Returns the server CPU time per request in microseconds, counting failed requests too.
     pub(crate) fn cpu_us_per_request(&self) -> Option<f64> {
-        let requests = self.latency_us.len() + self.errors;
-        self.cpu_us.filter(|_| requests > 0).map(|cpu_us| cpu_us as f64 / requests as f64)
+        let requests = self.latency_histogram_us.len() + self.error_count;
+        self.server_cpu_us.filter(|_| requests > 0).map(|cpu_us| cpu_us as f64 / requests as f64)
     }
 }
 
@@ -106,28 +106,32 @@ const PHASE_MEASURING: u8 = 1;
 const PHASE_FINISHED: u8 = 2;
 
 /// The state shared by all workers of a running workload.
-struct WorkloadRun<T> {
+struct RunningWorkload<T> {
     workload: Workload,
     target: T,
-    recorder: Recorder,
-    phase: AtomicU8,
+    recorder: LatencyRecorder,
+    measurement_phase: AtomicU8,
     started_at: Instant,
     /// The number of requests that workers have taken from the fixed-rate schedule. It determines the next
     /// request's send time.
-    claimed_requests: AtomicU64,
+    scheduled_request_count: AtomicU64,
 }
 
 impl Workload {
     /// Creates a workload with the concurrency, warm-up and duration in `args`. It has no fixed rate: each
     /// worker sends its next request as soon as it has a response.
-    pub(crate) fn new(args: &BenchArgs, mix: Mix, session_distribution: Arc<Zipf>) -> Self {
-        let BenchArgs { callers: concurrency, warmup, seconds, .. } = *args;
+    pub(crate) fn new(
+        args: &BenchArgs,
+        request_mix: RequestMix,
+        session_distribution: Arc<ZipfDistribution>,
+    ) -> Self {
+        let BenchArgs { callers: concurrency, warmup: warmup_duration, seconds, .. } = *args;
         Self {
             concurrency,
             offered_rate_per_s: None,
-            warmup,
-            duration: Duration::from_secs(seconds),
-            mix,
+            warmup_duration,
+            measurement_duration: Duration::from_secs(seconds),
+            request_mix,
             session_distribution,
         }
     }
@@ -138,45 +142,45 @@ impl Workload {
         &self,
         target: T,
         read_cpu_us: impl AsyncFn() -> Option<u64>,
-    ) -> Result<Measurement, CliError> {
-        let histogram_error = |error| CliError::Failed(format!("cannot create a histogram: {error}"));
-        let run = Arc::new(WorkloadRun {
+    ) -> Result<WorkloadMeasurement, CliError> {
+        let histogram_error = |error| CliError::Other(format!("cannot create a histogram: {error}"));
+        let run = Arc::new(RunningWorkload {
             workload: self.clone(),
             target,
-            recorder: Recorder::new().map_err(histogram_error)?,
-            phase: AtomicU8::new(PHASE_WARMUP),
+            recorder: LatencyRecorder::new().map_err(histogram_error)?,
+            measurement_phase: AtomicU8::new(PHASE_WARMUP),
             started_at: host::now(),
-            claimed_requests: AtomicU64::new(0),
+            scheduled_request_count: AtomicU64::new(0),
         });
         let mut workers = JoinSet::new();
         for worker_index in 0..self.concurrency as usize {
             workers.spawn(run.clone().run_worker(worker_index));
         }
-        tokio::time::sleep(self.warmup).await;
+        tokio::time::sleep(self.warmup_duration).await;
         let cpu_before = read_cpu_us().await;
-        run.phase.store(PHASE_MEASURING, Ordering::Relaxed);
+        run.measurement_phase.store(PHASE_MEASURING, Ordering::Relaxed);
         let measurement_start = host::now();
-        tokio::time::sleep(self.duration).await;
+        tokio::time::sleep(self.measurement_duration).await;
         let elapsed = measurement_start.elapsed();
-        run.phase.store(PHASE_FINISHED, Ordering::Relaxed);
+        run.measurement_phase.store(PHASE_FINISHED, Ordering::Relaxed);
         let cpu_after = read_cpu_us().await;
         let drained = async { while workers.join_next().await.is_some() {} };
         // Workers that are still waiting after the timeout are aborted when the `JoinSet` is dropped.
-        let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+        let _ = tokio::time::timeout(IN_FLIGHT_DRAIN_TIMEOUT, drained).await;
         let recorded = run.recorder.merge_shards().map_err(histogram_error)?;
-        Ok(Measurement {
-            latency_us: recorded.latency_us,
-            errors: recorded.errors,
+        Ok(WorkloadMeasurement {
+            latency_histogram_us: recorded.latency_histogram_us,
+            error_count: recorded.error_count,
             first_error: recorded.first_error,
             elapsed,
-            cpu_us: cpu_before.zip(cpu_after).map(|(before, after)| after.saturating_sub(before)),
+            server_cpu_us: cpu_before.zip(cpu_after).map(|(before, after)| after.saturating_sub(before)),
         })
     }
 
     fn random_operation(&self, rng: &mut impl Rng, sequence_number: u64) -> Operation {
-        let draw = rng.random_range(0..self.mix.total().max(1));
-        let reads = u64::from(self.mix.reads);
-        let writes = u64::from(self.mix.writes);
+        let draw = rng.random_range(0..self.request_mix.total_weight().max(1));
+        let reads = u64::from(self.request_mix.read_weight);
+        let writes = u64::from(self.request_mix.write_weight);
         let kind = match draw {
             draw if draw < reads => OperationKind::Read,
             draw if draw < reads + writes => OperationKind::Write,
@@ -186,18 +190,18 @@ impl Workload {
     }
 }
 
-impl<T: WorkloadTarget> WorkloadRun<T> {
-    async fn run_worker(self: Arc<Self>, caller: usize) {
+impl<T: WorkloadTarget> RunningWorkload<T> {
+    async fn run_worker(self: Arc<Self>, worker_index: usize) {
         let mut rng = host::new_rng();
         for number in 0.. {
             let scheduled_at = self.wait_for_next_send_time().await;
-            if self.phase.load(Ordering::Relaxed) == PHASE_FINISHED {
+            if self.measurement_phase.load(Ordering::Relaxed) == PHASE_FINISHED {
                 return;
             }
             let operation = self.workload.random_operation(&mut rng, number);
             let outcome = self.target.execute(operation).await;
-            if self.phase.load(Ordering::Relaxed) == PHASE_MEASURING {
-                self.recorder.record(caller, scheduled_at.elapsed(), outcome);
+            if self.measurement_phase.load(Ordering::Relaxed) == PHASE_MEASURING {
+                self.recorder.record_outcome(worker_index, scheduled_at.elapsed(), outcome);
             } else if outcome.is_err() {
                 // Yield, so that a target that fails every request immediately cannot starve the timer that
                 // ends the phase.
@@ -213,7 +217,7 @@ impl<T: WorkloadTarget> WorkloadRun<T> {
     /// (coordinated omission).
     async fn wait_for_next_send_time(&self) -> Instant {
         let Some(rate) = self.workload.offered_rate_per_s else { return host::now() };
-        let number = self.claimed_requests.fetch_add(1, Ordering::Relaxed);
+        let number = self.scheduled_request_count.fetch_add(1, Ordering::Relaxed);
         let scheduled_at = self.started_at + Duration::from_secs_f64(number as f64 / f64::from(rate));
         tokio::time::sleep_until(scheduled_at).await;
         scheduled_at

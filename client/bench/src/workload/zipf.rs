@@ -5,11 +5,11 @@ use rand::Rng;
 /// A Zipf distribution: rank k (starting at 1) has a probability proportional to 1/k^exponent. Sampling uses
 /// a binary search over the cumulative weights.
 #[derive(Clone, Debug)]
-pub(crate) struct Zipf {
+pub(crate) struct ZipfDistribution {
     cumulative_weights: Vec<f64>,
 }
 
-impl Zipf {
+impl ZipfDistribution {
     /// Creates a distribution over `ranks` items (at least one). A higher `exponent` favors the first items
     /// more, and 0 gives a uniform distribution.
     pub(crate) fn new(ranks: usize, exponent: f64) -> Self {
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     fn sample_counts_by_rank(exponent: f64) -> Vec<u32> {
-        let zipf = Zipf::new(10, exponent);
+        let zipf = ZipfDistribution::new(10, exponent);
         let mut rng = StdRng::seed_from_u64(1);
         let mut counts = vec![0; 10];
         for _ in 0..100_000 {

@@ -19,22 +19,23 @@ use crate::time_format::{format_datetime, format_file_timestamp};
 
 /// The backup prints a warning if the nodes are further behind on a region's logouts than this many
 /// milliseconds, because those logouts may be missing from it.
-const LAG_WARNING_THRESHOLD_MS: u64 = 10_000;
+const REVOCATION_LAG_WARNING_THRESHOLD_MS: u64 = 10_000;
 
-pub(crate) async fn backup(
+pub(crate) async fn create_backup(
     target: &ClusterLocation,
     args: BackupArgs,
     output: &Output,
 ) -> Result<(), CliError> {
     let key = read_export_key(&args.copy.key_file)?;
     let client = args.copy.asked.connect(target).await?;
-    let write_error = |error| CliError::file_io("cannot write to", &args.dir, error);
+    let write_error = |error| CliError::from_file_error("cannot write to", &args.dir, error);
     std::fs::create_dir_all(&args.dir).map_err(write_error)?;
     // Write to a hidden directory and rename it at the end, so that an interrupted backup is never mistaken
     // for a complete one.
-    let partial = tempfile::Builder::new().prefix(".partial-").tempdir_in(&args.dir).map_err(write_error)?;
+    let staging_dir =
+        tempfile::Builder::new().prefix(".partial-").tempdir_in(&args.dir).map_err(write_error)?;
 
-    let began_at_ms = host::unix_ms();
+    let began_at_ms = host::now_unix_ms();
     // Use the layout instead of the member list, because listing members requires a role that can also remove
     // nodes.
     // Measure the lag before exporting, so that the manifest does not claim logouts that arrive during the
@@ -42,19 +43,19 @@ pub(crate) async fn backup(
     let logouts_until_ms = fetch_logout_watermarks(&client, &client.layout().await?.nodes, began_at_ms).await;
     let mut files = Vec::new();
     for namespace in client.namespaces_with_tombstones().await?.into_keys() {
-        files.extend(export_and_verify(&client, namespace, partial.path(), &key, output).await?);
+        files.extend(export_and_verify(&client, namespace, staging_dir.path(), &key, output).await?);
     }
-    let cluster_id = target.load_state().await?.cluster_id;
-    let finished_at_ms = host::unix_ms();
+    let cluster_id = target.load_cluster_state().await?.cluster_id;
+    let finished_at_ms = host::now_unix_ms();
     let manifest = Manifest { cluster_id, began_at_ms, finished_at_ms, logouts_until_ms, files };
-    manifest.write(partial.path(), &key)?;
+    manifest.write_signed(staging_dir.path(), &key)?;
 
     let dir = unused_backup_path(&args.dir, &format_file_timestamp(began_at_ms));
     let sync = |dir: &Path| File::open(dir)?.sync_all();
     // Sync the contents before the rename, and the parent afterward, so that the backup survives a crash
     // intact.
-    sync(partial.path())
-        .and_then(|()| std::fs::rename(partial.path(), &dir))
+    sync(staging_dir.path())
+        .and_then(|()| std::fs::rename(staging_dir.path(), &dir))
         .and_then(|()| sync(&args.dir))
         .map_err(write_error)?;
     print_backup_summary(&manifest, &dir, output);
@@ -95,11 +96,11 @@ async fn export_and_verify(
         return Ok(None);
     };
     if exported.counts.incomplete > 0 {
-        return Err(CliError::Failed(format!(
+        return Err(CliError::Other(format!(
             "backup failed: a node is still syncing records of namespace {namespace}; try again"
         )));
     }
-    let counts = VerifiedExportFile::verify(&path, key)?.counts;
+    let counts = VerifiedExportFile::verify(&path, key)?.record_counts;
     let blake3 = file_checksum(&path)?;
     Ok(Some(ManifestEntry {
         namespace,
@@ -110,12 +111,12 @@ async fn export_and_verify(
     }))
 }
 
-fn unused_backup_path(parent: &Path, stamp: &str) -> PathBuf {
-    let mut dir = parent.join(stamp);
+fn unused_backup_path(parent: &Path, timestamp: &str) -> PathBuf {
+    let mut dir = parent.join(timestamp);
     let mut number = 1;
     while dir.exists() {
         number += 1;
-        dir = parent.join(format!("{stamp}-{number}"));
+        dir = parent.join(format!("{timestamp}-{number}"));
     }
     dir
 }
@@ -133,7 +134,8 @@ fn print_backup_summary(manifest: &Manifest, dir: &Path, output: &Output) {
     ));
     for (region, until_ms) in &manifest.logouts_until_ms {
         match until_ms {
-            Some(until_ms) if manifest.began_at_ms.saturating_sub(*until_ms) <= LAG_WARNING_THRESHOLD_MS => {}
+            Some(until_ms)
+                if manifest.began_at_ms.saturating_sub(*until_ms) <= REVOCATION_LAG_WARNING_THRESHOLD_MS => {}
             Some(until_ms) => output.print_note(format!(
                 "the backup may be missing writes and logouts made in region {region} since {}",
                 format_datetime(*until_ms)

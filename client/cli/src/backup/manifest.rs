@@ -12,7 +12,7 @@ use sojourn_toolkit::error::CliError;
 use crate::export::ExportKey;
 
 pub(super) const MANIFEST_FILE_NAME: &str = "manifest.json";
-const MANIFEST_VERSION: u32 = 1;
+const MANIFEST_FORMAT_VERSION: u32 = 1;
 
 /// Describes a backup: the cluster that it came from, when it was taken, and its files.
 #[derive(Deserialize, Serialize)]
@@ -51,11 +51,11 @@ struct SignedManifest<M> {
 }
 
 impl Manifest {
-    pub(super) fn write(&self, dir: &Path, key: &ExportKey) -> Result<(), CliError> {
+    pub(super) fn write_signed(&self, dir: &Path, key: &ExportKey) -> Result<(), CliError> {
         let path = dir.join(MANIFEST_FILE_NAME);
         let write = || {
             let signed = SignedManifest {
-                version: MANIFEST_VERSION,
+                version: MANIFEST_FORMAT_VERSION,
                 backup: self,
                 mac: self.compute_mac(key)?.to_string(),
             };
@@ -63,22 +63,22 @@ impl Manifest {
             file.write_all(&serde_json::to_vec_pretty(&signed)?)?;
             file.sync_all()
         };
-        write().map_err(|error| CliError::file_io("cannot write", &path, error))
+        write().map_err(|error| CliError::from_file_error("cannot write", &path, error))
     }
 
     /// Reads the manifest in `dir`, and verifies its MAC and the checksum of every file that it lists.
-    pub(super) fn read(dir: &Path, key: &ExportKey) -> Result<Self, CliError> {
+    pub(super) fn read_and_verify(dir: &Path, key: &ExportKey) -> Result<Self, CliError> {
         let path = dir.join(MANIFEST_FILE_NAME);
         let invalid_manifest =
-            |problem: String| CliError::Failed(format!("cannot use {}: {problem}", path.display()));
+            |problem: String| CliError::Other(format!("cannot use {}: {problem}", path.display()));
         let text = sojourn_files::text::read(&path)
-            .map_err(|error| CliError::file_io("cannot read", &path, error))?;
+            .map_err(|error| CliError::from_file_error("cannot read", &path, error))?;
         // Parse the body as untyped JSON first, so that a newer format is reported as an unsupported version.
         let signed: SignedManifest<serde_json::Value> =
             serde_json::from_str(&text).map_err(|error| invalid_manifest(error.to_string()))?;
-        if signed.version != MANIFEST_VERSION {
+        if signed.version != MANIFEST_FORMAT_VERSION {
             return Err(invalid_manifest(format!(
-                "unsupported manifest version {}; this release reads version {MANIFEST_VERSION}",
+                "unsupported manifest version {}; this release reads version {MANIFEST_FORMAT_VERSION}",
                 signed.version
             )));
         }
@@ -104,7 +104,7 @@ impl Manifest {
 
     /// Returns the Unix time in milliseconds up to which the backup contains the logouts of all regions, or
     /// `None` if that is unknown for any region.
-    pub(super) fn all_logouts_until_ms(&self) -> Option<u64> {
+    pub(super) fn logouts_complete_until_ms(&self) -> Option<u64> {
         self.logouts_until_ms
             .values()
             .try_fold(self.began_at_ms, |until_ms, region| Some(until_ms.min((*region)?)))
@@ -117,5 +117,5 @@ impl Manifest {
 
 pub(super) fn file_checksum(path: &Path) -> Result<String, CliError> {
     let hash = File::open(path).and_then(|file| Ok(blake3::Hasher::new().update_reader(file)?.finalize()));
-    hash.map(|hash| hash.to_string()).map_err(|error| CliError::file_io("cannot read", path, error))
+    hash.map(|hash| hash.to_string()).map_err(|error| CliError::from_file_error("cannot read", path, error))
 }

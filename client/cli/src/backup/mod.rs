@@ -5,5 +5,5 @@ mod manifest;
 mod restore;
 mod sources;
 
-pub(crate) use self::create::backup;
-pub(crate) use self::restore::restore;
+pub(crate) use self::create::create_backup;
+pub(crate) use self::restore::restore_backups;

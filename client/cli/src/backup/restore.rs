@@ -7,31 +7,31 @@ use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table};
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::sources::{RestoreSource, find_sources};
+use super::sources::{RestoreSource, find_restore_sources};
 use crate::args::RestoreArgs;
-use crate::export::{LATER_LOGOUTS_WARNING, import_files, read_export_key, report_import_counts};
+use crate::export::{LOGOUTS_AFTER_EXPORT_WARNING, import_files, read_export_key, report_import_counts};
 use crate::time_format::{format_datetime, format_relative_time};
 
 /// Verifies the given backups and imports them. With `--verify`, only verifies them.
 ///
 /// `resolve_target` is called only for an import, so that a backup can be verified on a machine without a
 /// cluster.
-pub(crate) async fn restore(
+pub(crate) async fn restore_backups(
     resolve_target: impl FnOnce() -> Result<ClusterLocation, CliError>,
     args: RestoreArgs,
     output: &Output,
 ) -> Result<(), CliError> {
     let key = read_export_key(&args.copy.key_file)?;
     let mut backups = Vec::new();
-    let progress = Progress::new(output);
+    let progress = ProgressSpinner::new(output);
     for path in &args.paths {
-        backups.extend(find_sources(path, &key, &progress)?);
+        backups.extend(find_restore_sources(path, &key, &progress)?);
     }
     drop(progress);
-    backups.sort_by_key(|source| Reverse(source.began_at_ms));
-    let summary = print_sources(&backups, output);
+    backups.sort_by_key(|source| Reverse(source.export_started_at_ms));
+    let summary = print_restore_sources(&backups, output);
     if args.verify {
         output.print_line("all files are intact; nothing was restored");
         output.print_json(&summary);
@@ -53,34 +53,34 @@ pub(crate) async fn restore(
 
 /// Prints a table of the backups to restore, and warns that they lack any logout made after the newest one.
 /// Returns the list of backups as JSON. `restore_sources` must be sorted newest first.
-fn print_sources(restore_sources: &[RestoreSource], output: &Output) -> serde_json::Value {
-    let now_ms = host::unix_ms();
+fn print_restore_sources(restore_sources: &[RestoreSource], output: &Output) -> serde_json::Value {
+    let now_ms = host::now_unix_ms();
     let mut table = Table::new(["BACKUP", "CREATED", "RECORDS", "TOMBSTONES"]);
     let mut backups = Vec::new();
-    for RestoreSource { path, began_at_ms, logouts_until_ms, files } in restore_sources {
-        let records: u64 = files.iter().map(|file| file.counts.records).sum();
-        let tombstones: u64 = files.iter().map(|file| file.counts.tombstones).sum();
+    for RestoreSource { path, export_started_at_ms, logouts_complete_until_ms, files } in restore_sources {
+        let records: u64 = files.iter().map(|file| file.record_counts.records).sum();
+        let tombstones: u64 = files.iter().map(|file| file.record_counts.tombstones).sum();
         table.add_row([
             path.display().to_string(),
-            format_datetime(*began_at_ms),
+            format_datetime(*export_started_at_ms),
             records.to_string(),
             tombstones.to_string(),
         ]);
         backups.push(json!({
-            "path": path, "began_at_ms": began_at_ms, "logouts_until_ms": logouts_until_ms,
+            "path": path, "began_at_ms": export_started_at_ms, "logouts_until_ms": logouts_complete_until_ms,
             "records": records, "tombstones": tombstones,
         }));
     }
     output.print_table(&table);
     if let Some(newest) = restore_sources.first() {
-        let until_ms = newest.logouts_until_ms.unwrap_or(newest.began_at_ms);
-        let bound = if newest.logouts_until_ms.is_some() { "" } else { " or earlier" };
+        let until_ms = newest.logouts_complete_until_ms.unwrap_or(newest.export_started_at_ms);
+        let bound = if newest.logouts_complete_until_ms.is_some() { "" } else { " or earlier" };
         output.print_note(format!(
             "the newest backup includes logouts up to {}{bound}, {}",
             format_datetime(until_ms),
             format_relative_time(until_ms, now_ms)
         ));
-        output.print_note(LATER_LOGOUTS_WARNING);
+        output.print_note(LOGOUTS_AFTER_EXPORT_WARNING);
     }
     json!({ "backups": backups })
 }

@@ -1,7 +1,7 @@
 //! The `sojourn access` command, which tests a grants file offline.
 
 use serde_json::json;
-use sojourn_node::access::{Grants, METHODS, Role, resolve_method, role_of};
+use sojourn_node::access::{Grants, METHOD_ROLES, Role, resolve_method_path, role_for_method};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
@@ -13,16 +13,16 @@ pub(crate) fn run(command: AccessCommand, output: &Output) -> Result<(), CliErro
     let AccessCommand::Test { client, method: name, argument, namespace, grants: path } = command;
     let namespace = argument.or(namespace);
     let grants =
-        Grants::read(&path).map_err(|error| CliError::Failed(format!("{}: {error}", path.display())))?;
-    let path = resolve_method(&name).ok_or_else(|| {
+        Grants::read(&path).map_err(|error| CliError::Other(format!("{}: {error}", path.display())))?;
+    let path = resolve_method_path(&name).ok_or_else(|| {
         let known: Vec<&str> =
-            METHODS.iter().filter_map(|(path, _)| path.rsplit_once('.')).map(|it| it.1).collect();
+            METHOD_ROLES.iter().filter_map(|(path, _)| path.rsplit_once('.')).map(|it| it.1).collect();
         CliError::Usage(format!(
             "method name {name} is unknown or ambiguous; available methods: {}",
             known.join(", ")
         ))
     })?;
-    let role = role_of(path);
+    let role = role_for_method(path);
     let is_allowed = match (role, &namespace) {
         (None, _) => grants.has_any_grant(&client),
         (Some(Role::Operate), _) => grants.allows(&client, Role::Operate, None),
@@ -42,6 +42,6 @@ pub(crate) fn run(command: AccessCommand, output: &Output) -> Result<(), CliErro
     if is_allowed {
         Ok(())
     } else {
-        Err(CliError::Failed(format!("client {client} is not allowed to call this method")))
+        Err(CliError::Other(format!("client {client} is not allowed to call this method")))
     }
 }

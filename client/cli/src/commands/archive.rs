@@ -23,9 +23,9 @@ pub(crate) async fn run(
     output: &Output,
 ) -> Result<(), CliError> {
     std::fs::create_dir_all(&args.dir)
-        .map_err(|error| CliError::file_io("cannot create directory", &args.dir, error))?;
+        .map_err(|error| CliError::from_file_error("cannot create directory", &args.dir, error))?;
     let cursor_file = args.dir.join("cursor");
-    let client = feed::connect(target, &args.source.teller).await?;
+    let client = feed::connect_for_feed(target, &args.source.teller).await?;
     let namespace = args.source.namespace.name();
     let mut request = client.watch(namespace).final_state();
     if let Some(cursor) = feed::read_cursor(&cursor_file)? {
@@ -34,7 +34,7 @@ pub(crate) async fn run(
     let mut watch = request.await?;
     // Save the starting position now, so that a restart before the first event does not skip anything.
     feed::write_cursor(&cursor_file, &watch.cursor())?;
-    let mut files = ArchiveWriter::open(&args.dir, args.file_bytes_max)?;
+    let mut writer = ArchiveWriter::open(&args.dir, args.file_bytes_max)?;
     output.print_note(format!(
         "archiving namespace {namespace} to {}; press Ctrl-C to stop",
         args.dir.display()
@@ -44,12 +44,12 @@ pub(crate) async fn run(
         let Some(events) = next_events(&mut watch).await? else { break };
         let mut written = 0;
         for event in events.iter().filter(|event| should_archive(event)) {
-            files.write_line(&feed::to_json(event).to_string())?;
+            writer.write_line(&feed::event_to_json(event).to_string())?;
             written += u64::from(!matches!(event.kind, WatchKind::Missed { .. }));
         }
         // Sync the events before advancing the cursor. A crash in between then repeats events instead of
         // losing them.
-        files.sync()?;
+        writer.sync_current_file()?;
         feed::write_cursor(&cursor_file, &watch.cursor())?;
         remaining = remaining.saturating_sub(written);
     }
@@ -74,19 +74,26 @@ fn should_archive(event: &WatchEvent) -> bool {
 struct ArchiveWriter {
     dir: PathBuf,
     file_bytes_max: u64,
-    file_number: u32,
-    file: File,
-    file_bytes: u64,
+    current_file_number: u32,
+    current_file: File,
+    current_file_bytes: u64,
 }
 
 impl ArchiveWriter {
     /// Opens the archive's last file for appending. If a crash left the last line incomplete, terminates that
     /// line first.
     fn open(dir: &Path, file_bytes_max: u64) -> Result<Self, CliError> {
-        let open_error = |error| CliError::file_io("cannot open the archive in", dir, error);
-        let file_number = last_file_number(dir).map_err(open_error)?.max(1);
-        let (file, file_bytes) = open_for_append(dir, file_number).map_err(open_error)?;
-        let mut files = Self { dir: dir.to_owned(), file_bytes_max, file_number, file, file_bytes };
+        let open_error = |error| CliError::from_file_error("cannot open the archive in", dir, error);
+        let current_file_number = last_file_number(dir).map_err(open_error)?.max(1);
+        let (current_file, current_file_bytes) =
+            open_for_append(dir, current_file_number).map_err(open_error)?;
+        let mut files = Self {
+            dir: dir.to_owned(),
+            file_bytes_max,
+            current_file_number,
+            current_file,
+            current_file_bytes,
+        };
         if files.has_incomplete_last_line().map_err(open_error)? {
             files.append_text("\n").map_err(open_error)?;
         }
@@ -94,7 +101,7 @@ impl ArchiveWriter {
     }
 
     fn has_incomplete_last_line(&self) -> io::Result<bool> {
-        let content = std::fs::read(archive_file_path(&self.dir, self.file_number))?;
+        let content = std::fs::read(archive_file_path(&self.dir, self.current_file_number))?;
         Ok(content.last().is_some_and(|last| *last != b'\n'))
     }
 
@@ -102,24 +109,27 @@ impl ArchiveWriter {
         let bytes = line.len() as u64 + 1;
         let written = (|| {
             // An empty file accepts a line of any length, so an oversized line gets a file to itself.
-            if self.file_bytes > 0 && self.file_bytes + bytes > self.file_bytes_max {
+            if self.current_file_bytes > 0 && self.current_file_bytes + bytes > self.file_bytes_max {
                 // `sync` covers only the current file, so sync this one before switching to the next.
-                self.file.sync_data()?;
-                self.file_number += 1;
-                (self.file, self.file_bytes) = open_for_append(&self.dir, self.file_number)?;
+                self.current_file.sync_data()?;
+                self.current_file_number += 1;
+                (self.current_file, self.current_file_bytes) =
+                    open_for_append(&self.dir, self.current_file_number)?;
             }
             self.append_text(&format!("{line}\n"))
         })();
-        written.map_err(|error| CliError::file_io("cannot write to", &self.dir, error))
+        written.map_err(|error| CliError::from_file_error("cannot write to", &self.dir, error))
     }
 
     fn append_text(&mut self, text: &str) -> io::Result<()> {
-        self.file_bytes += text.len() as u64;
-        self.file.write_all(text.as_bytes())
+        self.current_file_bytes += text.len() as u64;
+        self.current_file.write_all(text.as_bytes())
     }
 
-    fn sync(&self) -> Result<(), CliError> {
-        self.file.sync_data().map_err(|error| CliError::file_io("cannot sync", &self.dir, error))
+    fn sync_current_file(&self) -> Result<(), CliError> {
+        self.current_file
+            .sync_data()
+            .map_err(|error| CliError::from_file_error("cannot sync", &self.dir, error))
     }
 }
 
@@ -155,7 +165,7 @@ mod tests {
         for line in ["0123456789", "0123456789", "0123456789", &"x".repeat(40), "y"] {
             files.write_line(line).unwrap();
         }
-        files.sync().unwrap();
+        files.sync_current_file().unwrap();
         drop(files);
         let sizes = |dir: &Path| -> Vec<u64> {
             (1..)

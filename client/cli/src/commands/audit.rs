@@ -11,8 +11,8 @@ use crate::args::AuditCommand;
 /// Verifies an audit log with the cluster key, and prints the range of verified lines.
 pub(crate) fn run(command: AuditCommand, output: &Output) -> Result<(), CliError> {
     let AuditCommand::Verify { file, cluster_key_file } = command;
-    let key = ClusterKey::read(&cluster_key_file).map_err(|error| CliError::Failed(error.to_string()))?;
-    let log = verify(&file, key.audit_key()).map_err(|error| CliError::Failed(error.to_string()))?;
+    let key = ClusterKey::read(&cluster_key_file).map_err(|error| CliError::Other(error.to_string()))?;
+    let log = verify(&file, key.audit_key()).map_err(|error| CliError::Other(error.to_string()))?;
     let first_verified = log.first + u64::from(!log.first_is_verified);
     output.print_line(format!(
         "verified lines {first_verified} to {} in {} files; no tampering detected",

@@ -9,6 +9,6 @@ use crate::args::{self, CompletionsArgs};
 pub(crate) fn run(args: &CompletionsArgs, output: &Output) -> Result<(), CliError> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut args::command(), "sojourn", &mut script);
-    output.print_raw(&script);
+    output.print_unescaped(&script);
     Ok(())
 }

@@ -2,17 +2,19 @@
 
 use serde_json::json;
 use sojourn_toolkit::args::access::{AccessArgs, ContextCommand};
-use sojourn_toolkit::cluster::{ConnectionSettings, Contexts, LOCAL_CONTEXT_NAME};
+use sojourn_toolkit::cluster::{ConnectionSettings, LOCAL_CONTEXT_NAME, SavedContexts};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
 /// Adds, selects or removes a context (a saved cluster connection) if requested, and then lists all contexts.
 pub(crate) fn run(access: &AccessArgs, command: ContextCommand, output: &Output) -> Result<(), CliError> {
-    let mut contexts = Contexts::read()?;
+    let mut contexts = SavedContexts::read()?;
     match command {
-        ContextCommand::Add { name } => contexts.add(&name, ConnectionSettings::from_args(access)?)?,
-        ContextCommand::Use { name } => contexts.select(&name)?,
-        ContextCommand::Remove { name } => contexts.remove(&name)?,
+        ContextCommand::Add { name } => {
+            contexts.add_context(&name, ConnectionSettings::from_args(access)?)?
+        }
+        ContextCommand::Use { name } => contexts.select_context(&name)?,
+        ContextCommand::Remove { name } => contexts.remove_context(&name)?,
         ContextCommand::List => {
             print_contexts(&contexts, output);
             return Ok(());
@@ -23,7 +25,7 @@ pub(crate) fn run(access: &AccessArgs, command: ContextCommand, output: &Output)
     Ok(())
 }
 
-fn print_contexts(contexts: &Contexts, output: &Output) {
+fn print_contexts(contexts: &SavedContexts, output: &Output) {
     let current = contexts.current.as_deref().unwrap_or(LOCAL_CONTEXT_NAME);
     let mut table = Table::new(["CURRENT", "CONTEXT", "ENDPOINTS"]);
     let mark = |name: &str| if name == current { "*" } else { "" }.to_owned();

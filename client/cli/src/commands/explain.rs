@@ -6,7 +6,7 @@ use sojourn_client::feed_types::{
 };
 use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::output::{Output, Table, human_bytes};
+use sojourn_toolkit::output::{Output, Table, format_byte_size};
 
 use super::{feed, session};
 use crate::args::ExplainArgs;
@@ -20,12 +20,12 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     let (namespace, id) = args.session().map_err(CliError::Usage)?;
     let id = session::read_session_id(id)?;
-    let client = feed::connect(target, &args.teller).await?;
+    let client = feed::connect_for_feed(target, &args.teller).await?;
     let explanation = client.explain(namespace, &id).await;
     let explanation =
         explanation.map_err(|error| CliError::from(error).with_not_found_hint(namespace, client.region()))?;
     print_explanation(&explanation, output);
-    output.print_json(&to_json(&explanation));
+    output.print_json(&explanation_to_json(&explanation));
     Ok(())
 }
 
@@ -48,32 +48,32 @@ fn print_explanation(explanation: &ExplainResponse, output: &Output) {
         let time = if write.at_ms > 0 { format_rfc3339(write.at_ms) } else { "-".to_owned() };
         writes.add_row([
             time,
-            format_writer(write),
+            format_originating_node(write),
             describe_write(write),
             format_write_size(write),
-            describe_outcome(write).to_owned(),
+            describe_write_outcome(write).to_owned(),
         ]);
     }
     output.print_line("");
     output.print_table(&writes);
     let mut replicas = Table::new(["REPLICA", "REGION", "STATE"]);
     for replica in &explanation.replicas {
-        let name = name_or_id(&replica.name, replica.replica_id);
+        let name = replica_name_or_id(&replica.name, replica.replica_id);
         replicas.add_row([name, replica.region.clone(), describe_replica_state(replica).to_owned()]);
     }
     output.print_line("");
     output.print_table(&replicas);
 }
 
-fn name_or_id(name: &str, replica_id: u32) -> String {
+fn replica_name_or_id(name: &str, replica_id: u32) -> String {
     if name.is_empty() { format!("replica {replica_id}") } else { name.to_owned() }
 }
 
-fn format_writer(write: &KnownWrite) -> String {
+fn format_originating_node(write: &KnownWrite) -> String {
     if write.replica_id == 0 {
         return "-".to_owned();
     }
-    let name = name_or_id(&write.replica_name, write.replica_id);
+    let name = replica_name_or_id(&write.replica_name, write.replica_id);
     if write.region.is_empty() { name } else { format!("{name} ({})", write.region) }
 }
 
@@ -101,14 +101,14 @@ fn describe_write(write: &KnownWrite) -> String {
 
 fn format_write_size(write: &KnownWrite) -> String {
     match write.kind() {
-        WriteKind::SetAttribute => human_bytes(write.size),
+        WriteKind::SetAttribute => format_byte_size(write.size),
         WriteKind::Set => format!("{} members", write.size),
         WriteKind::Counter => write.amount.map_or_else(String::new, |amount| format!("{amount:+}")),
         _ => String::new(),
     }
 }
 
-fn describe_outcome(write: &KnownWrite) -> &'static str {
+fn describe_write_outcome(write: &KnownWrite) -> &'static str {
     match write.verdict() {
         Verdict::Holds => match write.kind() {
             WriteKind::Create => "in effect",
@@ -147,7 +147,7 @@ fn describe_replica_state(replica: &ReplicaState) -> &'static str {
     }
 }
 
-fn to_json(explanation: &ExplainResponse) -> Json {
+fn explanation_to_json(explanation: &ExplainResponse) -> Json {
     let writes = explanation.writes.iter().map(|write| {
         json!({
             "kind": write.kind().as_str_name(), "name": write.name, "replica_id": write.replica_id,

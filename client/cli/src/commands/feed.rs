@@ -15,8 +15,11 @@ use crate::args::FeedTeller;
 use crate::time_format::format_rfc3339;
 
 /// Connects to the cluster to read the change feed, preferring the region given by `--region`.
-pub(super) async fn connect(target: &ClusterLocation, feed_args: &FeedTeller) -> Result<Client, CliError> {
-    let state = target.load_state().await?;
+pub(super) async fn connect_for_feed(
+    target: &ClusterLocation,
+    feed_args: &FeedTeller,
+) -> Result<Client, CliError> {
+    let state = target.load_cluster_state().await?;
     connect_to_region(&state, feed_args.region.as_deref(), feed_args.timeout).await
 }
 
@@ -28,7 +31,7 @@ pub(super) fn read_cursor(file: &Path) -> Result<Option<WatchCursor>, CliError> 
             cursor.map(Some).map_err(|error| CliError::Usage(format!("{}: {error}", file.display())))
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(CliError::file_io("cannot read", file, error)),
+        Err(error) => Err(CliError::from_file_error("cannot read", file, error)),
     }
 }
 
@@ -43,7 +46,7 @@ pub(super) fn write_cursor(file: &Path, cursor: &WatchCursor) -> Result<(), CliE
     });
     written
         .and_then(|()| std::fs::rename(temp_path, file))
-        .map_err(|error| CliError::file_io("cannot write", file, error))
+        .map_err(|error| CliError::from_file_error("cannot write", file, error))
 }
 
 /// Formats bytes as lowercase hexadecimal.
@@ -128,9 +131,9 @@ fn describe_changes(changed: &Changed) -> String {
 }
 
 /// Converts a change feed event to the JSON object that `sojourn watch` and `sojourn archive` emit.
-pub(super) fn to_json(event: &WatchEvent) -> Json {
+pub(super) fn event_to_json(event: &WatchEvent) -> Json {
     let mut json = json!({
-        "event": event_name(&event.kind), "partition": event.partition, "namespace": event.namespace,
+        "event": event_kind_name(&event.kind), "partition": event.partition, "namespace": event.namespace,
     });
     if !matches!(event.kind, WatchKind::Missed { .. }) {
         json["key"] = to_hex(&event.key).into();
@@ -141,10 +144,12 @@ pub(super) fn to_json(event: &WatchEvent) -> Json {
         json["replica_id"] = event.replica_id.into();
     }
     match &event.kind {
-        WatchKind::Created(changed) | WatchKind::Changed(changed) => json["changed"] = changed_json(changed),
+        WatchKind::Created(changed) | WatchKind::Changed(changed) => {
+            json["changed"] = changed_fields_to_json(changed)
+        }
         WatchKind::Rotated { without_grace, changed } => {
             json["without_grace"] = (*without_grace).into();
-            json["changed"] = changed_json(changed);
+            json["changed"] = changed_fields_to_json(changed);
         }
         WatchKind::LoggedOut { kept } => json["kept_key"] = kept.as_ref().map(|key| to_hex(key)).into(),
         WatchKind::Revoked { reason, final_state } => {
@@ -162,7 +167,7 @@ pub(super) fn to_json(event: &WatchEvent) -> Json {
     json
 }
 
-fn event_name(kind: &WatchKind) -> &'static str {
+fn event_kind_name(kind: &WatchKind) -> &'static str {
     match kind {
         WatchKind::Created(_) => "created",
         WatchKind::Changed(_) => "changed",
@@ -176,10 +181,10 @@ fn event_name(kind: &WatchKind) -> &'static str {
     }
 }
 
-fn changed_json(changed: &Changed) -> Json {
+fn changed_fields_to_json(changed: &Changed) -> Json {
     let members = |members: &[bytes::Bytes]| members.iter().map(|it| STANDARD.encode(it)).collect::<Vec<_>>();
     let attributes = changed.attributes.iter().map(|it| {
-        let value = it.value.as_ref().map(session_format::value_json);
+        let value = it.value.as_ref().map(session_format::attribute_value_to_json);
         json!({ "name": it.name, "removed": it.removed, "value": value })
     });
     let counters = changed.counters.iter().map(|it| json!({ "name": it.name, "sum": it.sum }));
@@ -240,7 +245,7 @@ mod tests {
     fn missed_event_has_partition_but_no_key() {
         let missed = event(WatchKind::Missed { changes: true, expiries: false });
         assert!(format_event(&missed).ends_with("missed: some changes in partition 3 are unavailable"));
-        let json = to_json(&missed);
+        let json = event_to_json(&missed);
         assert_eq!((json.get("key"), json["partition"].as_u64()), (None, Some(3)));
     }
 }

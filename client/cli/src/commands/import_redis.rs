@@ -12,13 +12,13 @@ use sojourn_node::security::extract_password;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 use tokio::time::Instant;
 
 use crate::args::ImportRedisArgs;
 
 /// The number of keys to request per `SCAN`, and to delete per `DEL`.
-const BATCH_SIZE: usize = 500;
+const KEYS_PER_BATCH: usize = 500;
 
 /// The largest difference at which two expiry times of a key still count as equal. An expiry time is computed
 /// from a `PTTL` reply, so request latency makes it imprecise.
@@ -33,28 +33,28 @@ enum RedisValue {
 
 /// The number of keys with each outcome in one scan of the source Redis server.
 #[derive(Clone, Copy, Debug, Default)]
-struct PassStats {
-    copied: u64,
-    unchanged: u64,
-    deleted: u64,
+struct ImportPassStats {
+    copied_key_count: u64,
+    unchanged_key_count: u64,
+    deleted_key_count: u64,
     /// The number of keys that were skipped because their type is unsupported, such as lists and sets.
     /// Session libraries do not store sessions in those types.
-    skipped: u64,
+    skipped_key_count: u64,
 }
 
 /// Copies keys from a Redis server to Sojourn. With `--every`, repeats the copy until Ctrl-C.
 pub(crate) async fn run(args: ImportRedisArgs, output: &Output) -> Result<(), CliError> {
     let is_interrupted = Arc::new(AtomicBool::new(false));
-    let progress = Progress::new(output);
+    let progress = ProgressSpinner::new(output);
     let mut importer = RedisImporter::connect(&args)?;
     loop {
         let interrupted = is_interrupted.clone();
         let prefix = args.prefix.clone();
-        progress.set_step("scanning keys");
-        let (stats_tx, mut stats_rx) = tokio::sync::watch::channel(PassStats::default());
+        progress.set_message("scanning keys");
+        let (stats_tx, mut stats_rx) = tokio::sync::watch::channel(ImportPassStats::default());
         // The Redis client blocks while it waits for replies, so it must not run in an async task.
         let pass = tokio::task::spawn_blocking(move || {
-            let stats = importer.run_pass(&prefix, &interrupted, |stats| {
+            let stats = importer.run_import_pass(&prefix, &interrupted, |stats| {
                 // Sending fails only if the command is already exiting.
                 let _ = stats_tx.send(stats);
             });
@@ -63,22 +63,23 @@ pub(crate) async fn run(args: ImportRedisArgs, output: &Output) -> Result<(), Cl
         tokio::pin!(pass);
         let (returned_importer, stats) = loop {
             tokio::select! {
-                done = &mut pass => break done.map_err(|error| CliError::Failed(error.to_string()))?,
-                Ok(()) = stats_rx.changed() => progress.set_step(format_stats(*stats_rx.borrow())),
+                done = &mut pass => break done.map_err(|error| CliError::Other(error.to_string()))?,
+                Ok(()) = stats_rx.changed() => progress.set_message(format_stats(*stats_rx.borrow())),
                 _ = tokio::signal::ctrl_c(), if !is_interrupted.load(Ordering::Relaxed) => is_interrupted.store(true, Ordering::Relaxed),
             }
         };
         let stats = stats.map_err(redis_to_cli_error)?;
         importer = returned_importer;
         output.print_line(format_stats(stats));
-        let PassStats { copied, unchanged, deleted, skipped } = stats;
+        let ImportPassStats { copied_key_count, unchanged_key_count, deleted_key_count, skipped_key_count } =
+            stats;
         output.print_json_line(
-            &json!({ "copied": copied, "unchanged": unchanged, "ended": deleted, "skipped": skipped }),
+            &json!({ "copied": copied_key_count, "unchanged": unchanged_key_count, "ended": deleted_key_count, "skipped": skipped_key_count }),
         );
         let Some(pause) = args.every.filter(|_| !is_interrupted.load(Ordering::Relaxed)) else {
             return Ok(());
         };
-        progress.set_step(format!("{}; waiting", format_stats(stats)));
+        progress.set_message(format!("{}; waiting", format_stats(stats)));
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             _ = tokio::signal::ctrl_c() => return Ok(()),
@@ -86,26 +87,33 @@ pub(crate) async fn run(args: ImportRedisArgs, output: &Output) -> Result<(), Cl
     }
 }
 
-fn format_stats(stats: PassStats) -> String {
-    let PassStats { copied, unchanged, deleted, skipped } = stats;
-    let skipped = if skipped > 0 { format!(", {skipped} skipped (unsupported type)") } else { String::new() };
-    format!("{copied} copied, {unchanged} unchanged, {deleted} deleted{skipped}")
+fn format_stats(stats: ImportPassStats) -> String {
+    let ImportPassStats { copied_key_count, unchanged_key_count, deleted_key_count, skipped_key_count } =
+        stats;
+    let skipped_key_count = if skipped_key_count > 0 {
+        format!(", {skipped_key_count} skipped (unsupported type)")
+    } else {
+        String::new()
+    };
+    format!(
+        "{copied_key_count} copied, {unchanged_key_count} unchanged, {deleted_key_count} deleted{skipped_key_count}"
+    )
 }
 
 fn redis_to_cli_error(error: redis::RedisError) -> CliError {
     match error.is_io_error() || error.is_connection_refusal() {
-        true => CliError::Unreachable(error.to_string()),
-        false => CliError::Failed(error.to_string()),
+        true => CliError::ClusterUnreachable(error.to_string()),
+        false => CliError::Other(error.to_string()),
     }
 }
 
 /// Copies keys from a Redis server to Sojourn. It remembers the copied keys, so that a repeated import sends
 /// only the changes.
 struct RedisImporter {
-    source: Connection,
-    target: Connection,
+    source_connection: Connection,
+    target_connection: Connection,
     /// The keys that the last complete scan found on the source Redis server.
-    previous_pass: HashMap<Vec<u8>, KeySnapshot>,
+    keys_from_previous_pass: HashMap<Vec<u8>, KeySnapshot>,
 }
 
 /// The value hash and expiry of a source key when it was last read.
@@ -129,27 +137,33 @@ impl KeySnapshot {
 
 impl RedisImporter {
     fn connect(args: &ImportRedisArgs) -> Result<Self, CliError> {
-        let source = connect(&args.from, args.database, args.from_password_file.as_deref())?;
-        let target = connect(&args.to, args.database, args.to_password_file.as_deref())?;
-        Ok(Self { source, target, previous_pass: HashMap::new() })
+        let source_connection =
+            open_redis_connection(&args.from, args.database, args.from_password_file.as_deref())?;
+        let target_connection =
+            open_redis_connection(&args.to, args.database, args.to_password_file.as_deref())?;
+        Ok(Self { source_connection, target_connection, keys_from_previous_pass: HashMap::new() })
     }
 
     /// Scans the source Redis server once, and copies all new and changed keys that start with `prefix` to
     /// Sojourn. Then deletes from Sojourn the keys that were deleted from Redis since the previous scan.
-    fn run_pass(
+    fn run_import_pass(
         &mut self,
         prefix: &str,
         is_interrupted: &AtomicBool,
-        report_progress: impl Fn(PassStats),
-    ) -> RedisResult<PassStats> {
-        let mut stats = PassStats::default();
+        report_progress: impl Fn(ImportPassStats),
+    ) -> RedisResult<ImportPassStats> {
+        let mut stats = ImportPassStats::default();
         let mut cursor = 0_u64;
         let mut seen = HashMap::new();
         loop {
             let mut scan = redis::cmd("SCAN");
-            scan.arg(cursor).arg("MATCH").arg(prefix_pattern(prefix)).arg("COUNT").arg(BATCH_SIZE);
-            let (next_cursor, keys): (u64, Vec<Vec<u8>>) = scan.query(&mut self.source)?;
-            self.copy_batch(&keys, &mut seen, &mut stats)?;
+            scan.arg(cursor)
+                .arg("MATCH")
+                .arg(scan_pattern_for_prefix(prefix))
+                .arg("COUNT")
+                .arg(KEYS_PER_BATCH);
+            let (next_cursor, keys): (u64, Vec<Vec<u8>>) = scan.query(&mut self.source_connection)?;
+            self.copy_key_batch(&keys, &mut seen, &mut stats)?;
             report_progress(stats);
             cursor = next_cursor;
             // Skip the deletions after an incomplete scan, because the keys that were not scanned would look
@@ -164,25 +178,26 @@ impl RedisImporter {
         // Do not delete keys that merely expired at the source. They expire at the target too, unless they
         // are already in use there.
         let now = host::now();
-        let known = self.previous_pass.iter();
+        let known = self.keys_from_previous_pass.iter();
         let deleted_keys = known.filter(|(key, known)| {
             !seen.contains_key(*key) && known.expires_at.is_none_or(|ends| ends > now)
         });
         let deleted_keys: Vec<Vec<u8>> = deleted_keys.map(|(key, _)| key.clone()).collect();
-        for page in deleted_keys.chunks(BATCH_SIZE) {
-            stats.deleted += redis::cmd("DEL").arg(page).query::<u64>(&mut self.target)?;
+        for page in deleted_keys.chunks(KEYS_PER_BATCH) {
+            stats.deleted_key_count +=
+                redis::cmd("DEL").arg(page).query::<u64>(&mut self.target_connection)?;
         }
-        self.previous_pass = seen;
+        self.keys_from_previous_pass = seen;
         Ok(stats)
     }
 
-    fn copy_batch(
+    fn copy_key_batch(
         &mut self,
         keys: &[Vec<u8>],
         seen: &mut HashMap<Vec<u8>, KeySnapshot>,
-        stats: &mut PassStats,
+        stats: &mut ImportPassStats,
     ) -> RedisResult<()> {
-        let types: Vec<String> = query_each_key(&mut self.source, "TYPE", keys)?;
+        let types: Vec<String> = query_each_key(&mut self.source_connection, "TYPE", keys)?;
         let keys_of_type = |kind: &str| -> Vec<Vec<u8>> {
             keys.iter().zip(&types).filter(|(_, it)| *it == kind).map(|(key, _)| key.clone()).collect()
         };
@@ -190,15 +205,16 @@ impl RedisImporter {
         let hashes = keys_of_type("hash");
         // A key that has just expired has the type "none", and does not count as skipped.
         let others = types.iter().filter(|kind| !["string", "hash", "none"].contains(&kind.as_str()));
-        stats.skipped += others.count() as u64;
-        let values: Vec<Option<Vec<u8>>> = query_each_key(&mut self.source, "GET", &strings)?;
-        let fields: Vec<Vec<(Vec<u8>, Vec<u8>)>> = query_each_key(&mut self.source, "HGETALL", &hashes)?;
+        stats.skipped_key_count += others.count() as u64;
+        let values: Vec<Option<Vec<u8>>> = query_each_key(&mut self.source_connection, "GET", &strings)?;
+        let fields: Vec<Vec<(Vec<u8>, Vec<u8>)>> =
+            query_each_key(&mut self.source_connection, "HGETALL", &hashes)?;
         let strings = strings.into_iter().zip(values.into_iter().map(|value| value.map(RedisValue::String)));
         let hashes = hashes.into_iter().zip(fields.into_iter().map(|fields| Some(RedisValue::Hash(fields))));
         let current: Vec<(Vec<u8>, RedisValue)> =
             strings.chain(hashes).filter_map(|(key, content)| Some((key, content?))).collect();
         let names: Vec<Vec<u8>> = current.iter().map(|(key, _)| key.clone()).collect();
-        let ttl_ms: Vec<i64> = query_each_key(&mut self.source, "PTTL", &names)?;
+        let ttl_ms: Vec<i64> = query_each_key(&mut self.source_connection, "PTTL", &names)?;
         let now = host::now();
         let mut writes = redis::pipe();
         for ((key, content), ttl_ms) in current.into_iter().zip(ttl_ms) {
@@ -208,10 +224,14 @@ impl RedisImporter {
                 continue;
             }
             let expires_at = u64::try_from(ttl_ms).ok().map(|ttl_ms| now + Duration::from_millis(ttl_ms));
-            let current = KeySnapshot { value_hash: hash_value(&content), expires_at };
-            match self.previous_pass.get(&key).filter(|known| known.value_hash == current.value_hash) {
+            let current = KeySnapshot { value_hash: compute_value_hash(&content), expires_at };
+            match self
+                .keys_from_previous_pass
+                .get(&key)
+                .filter(|known| known.value_hash == current.value_hash)
+            {
                 Some(known) => {
-                    stats.unchanged += 1;
+                    stats.unchanged_key_count += 1;
                     // Update the TTL only if the source has extended it, because the key may already be in
                     // use at the target.
                     if !known.expires_no_earlier_than(&current) && ttl_ms > 0 {
@@ -219,13 +239,13 @@ impl RedisImporter {
                     }
                 }
                 None => {
-                    stats.copied += 1;
+                    stats.copied_key_count += 1;
                     queue_key_write(&mut writes, &key, &content, ttl_ms);
                 }
             }
             seen.insert(key, current);
         }
-        if writes.is_empty() { Ok(()) } else { writes.query(&mut self.target) }
+        if writes.is_empty() { Ok(()) } else { writes.query(&mut self.target_connection) }
     }
 }
 
@@ -251,7 +271,7 @@ fn queue_key_write(writes: &mut Pipeline, key: &[u8], content: &RedisValue, ttl_
     }
 }
 
-fn hash_value(content: &RedisValue) -> blake3::Hash {
+fn compute_value_hash(content: &RedisValue) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
     let mut hash_bytes = |bytes: &[u8]| {
         // The length prefix keeps different splits of the same bytes from hashing alike.
@@ -290,7 +310,7 @@ fn query_each_key<T: redis::FromRedisValue>(
 
 /// Returns the `SCAN` pattern that matches all keys starting with `prefix`. Escapes any glob characters in
 /// the prefix.
-fn prefix_pattern(prefix: &str) -> String {
+fn scan_pattern_for_prefix(prefix: &str) -> String {
     let mut pattern = String::new();
     for character in prefix.chars() {
         if r"*?[]\^-".contains(character) {
@@ -301,7 +321,11 @@ fn prefix_pattern(prefix: &str) -> String {
     pattern + "*"
 }
 
-fn connect(address: &str, database: i64, password_file: Option<&Path>) -> Result<Connection, CliError> {
+fn open_redis_connection(
+    address: &str,
+    database: i64,
+    password_file: Option<&Path>,
+) -> Result<Connection, CliError> {
     let invalid_address = |error: redis::RedisError| CliError::Usage(format!("{address}: {error}"));
     if address.contains('@') || address.contains("://") {
         let usage = "specify the Redis server as HOST:PORT, and pass its password with --from-password-file \
@@ -310,13 +334,13 @@ fn connect(address: &str, database: i64, password_file: Option<&Path>) -> Result
     }
     let mut settings = RedisConnectionInfo::default().set_db(database);
     if let Some(file) = password_file {
-        let text =
-            sojourn_files::text::read(file).map_err(|error| CliError::file_io("cannot read", file, error))?;
+        let text = sojourn_files::text::read(file)
+            .map_err(|error| CliError::from_file_error("cannot read", file, error))?;
         settings = settings.set_password(extract_password(&text));
     }
     let info = format!("redis://{address}").into_connection_info().map_err(invalid_address)?;
     let client = redis::Client::open(info.set_redis_settings(settings)).map_err(invalid_address)?;
-    client.get_connection().map_err(|error| CliError::Unreachable(format!("{address}: {error}")))
+    client.get_connection().map_err(|error| CliError::ClusterUnreachable(format!("{address}: {error}")))
 }
 
 #[cfg(test)]
@@ -325,8 +349,8 @@ mod tests {
 
     #[test]
     fn escapes_glob_characters_in_prefix() {
-        assert_eq!(prefix_pattern("sess:"), "sess:*");
-        assert_eq!(prefix_pattern("a*[b]\\"), "a\\*\\[b\\]\\\\*");
+        assert_eq!(scan_pattern_for_prefix("sess:"), "sess:*");
+        assert_eq!(scan_pattern_for_prefix("a*[b]\\"), "a\\*\\[b\\]\\\\*");
     }
 
     #[test]
@@ -334,7 +358,7 @@ mod tests {
         let field = |name: &str| (name.as_bytes().to_vec(), b"1".to_vec());
         let one = RedisValue::Hash(vec![field("a"), field("b")]);
         let other = RedisValue::Hash(vec![field("b"), field("a")]);
-        assert_eq!(hash_value(&one), hash_value(&other));
-        assert_ne!(hash_value(&one), hash_value(&RedisValue::Hash(vec![field("a")])));
+        assert_eq!(compute_value_hash(&one), compute_value_hash(&other));
+        assert_ne!(compute_value_hash(&one), compute_value_hash(&RedisValue::Hash(vec![field("a")])));
     }
 }

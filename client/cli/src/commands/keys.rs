@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use sojourn_client::cluster_types::{DiskKey, GetStatusResponse};
-use sojourn_toolkit::cluster::{ClusterLocation, NodeView, fetch_member_views};
+use sojourn_toolkit::cluster::{ClusterLocation, NodeStatusView, fetch_member_views};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
@@ -41,11 +41,11 @@ pub(crate) async fn run(
     let statuses: Vec<_> =
         views.iter().filter_map(|view| Some((view.node.name.as_str(), view.status.as_ref().ok()?))).collect();
     missing_id_key_warnings(&statuses).into_iter().for_each(|line| output.print_line(line));
-    output.print_json(&json!({ "nodes": views.iter().map(view_json).collect::<Vec<_>>() }));
+    output.print_json(&json!({ "nodes": views.iter().map(node_keys_to_json).collect::<Vec<_>>() }));
     Ok(())
 }
 
-fn reported_disk_key(view: &NodeView) -> Option<DiskKey> {
+fn reported_disk_key(view: &NodeStatusView) -> Option<DiskKey> {
     view.status.as_ref().ok().map(GetStatusResponse::disk_key)
 }
 
@@ -57,10 +57,10 @@ fn missing_id_key_warnings(statuses: &[(&str, &GetStatusResponse)]) -> Vec<Strin
     let current: BTreeSet<&String> = current.collect();
     let lines = current.into_iter().filter_map(|key| {
         let lacks = |status: &GetStatusResponse| !status.id_key_fingerprints.contains(key);
-        let without: Vec<_> =
+        let nodes_without_key: Vec<_> =
             statuses.iter().filter(|(_, status)| lacks(status)).map(|(name, _)| *name).collect();
-        let names = without.join(", ");
-        (!without.is_empty()).then(|| {
+        let names = nodes_without_key.join(", ");
+        (!nodes_without_key.is_empty()).then(|| {
             format!(
                 "{names}: missing ID key {key}, which other nodes use to hash new session IDs; add it to \
                  keys.other_id_key_files"
@@ -89,7 +89,7 @@ fn disk_key_label(key: DiskKey) -> &'static str {
     }
 }
 
-fn view_json(view: &NodeView) -> Value {
+fn node_keys_to_json(view: &NodeStatusView) -> Value {
     let node = &view.node;
     match &view.status {
         Ok(status) => json!({

@@ -7,13 +7,13 @@ use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
-use super::members::connect;
+use super::members::connect_to_named_or_any_node;
 use crate::args::NodeName;
 
 /// Prints how many partitions each node serves. During rebalancing, also prints the nodes that are still
 /// syncing their new partitions. The JSON output additionally lists each partition's replicas.
 pub(crate) async fn run(target: &ClusterLocation, args: &NodeName, output: &Output) -> Result<(), CliError> {
-    let layout = connect(target, args).await?.layout().await?;
+    let layout = connect_to_named_or_any_node(target, args).await?.layout().await?;
     let mut partition_counts: BTreeMap<u32, usize> = BTreeMap::new();
     for id in layout.partitions.iter().flat_map(|partition| &partition.replica_ids) {
         *partition_counts.entry(*id).or_default() += 1;

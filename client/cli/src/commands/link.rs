@@ -1,9 +1,9 @@
 //! The `sojourn link` command, which controls the emulated network between the regions of a local cluster.
 
-use sojourn_toolkit::cluster::control::{ControlRequest, ControlResponse, send};
+use sojourn_toolkit::cluster::control::{ControlRequest, ControlResponse, send_control_request};
 use sojourn_toolkit::cluster::{ClusterLocation, ClusterState, LinkReport};
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::output::{Output, Table, human_bytes};
+use sojourn_toolkit::output::{Output, Table, format_byte_size};
 use sojourn_toolkit::wan::LinkMode;
 
 use crate::args::LinkCommand;
@@ -17,9 +17,9 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     let dir = target.local_dir()?;
     for request in build_control_requests(&ClusterState::read(dir)?, command)? {
-        send(dir, &request).await?;
+        send_control_request(dir, &request).await?;
     }
-    if let ControlResponse::Links(links) = send(dir, &ControlRequest::Links).await? {
+    if let ControlResponse::Links(links) = send_control_request(dir, &ControlRequest::Links).await? {
         print_links(&links, output);
     }
     Ok(())
@@ -30,12 +30,12 @@ fn build_control_requests(
     command: LinkCommand,
 ) -> Result<Vec<ControlRequest>, CliError> {
     let set = |from: &str, to: &str, one_way, mode| {
-        state.check_region(from)?;
-        state.check_region(to)?;
+        state.ensure_region_exists(from)?;
+        state.ensure_region_exists(to)?;
         Ok(ControlRequest::SetLink { from: from.to_owned(), to: to.to_owned(), one_way, mode })
     };
     let set_all = |region: &str, mode| {
-        state.check_region(region)?;
+        state.ensure_region_exists(region)?;
         state
             .regions
             .iter()
@@ -67,7 +67,7 @@ fn print_links(links: &[LinkReport], output: &Output) {
         };
         let bandwidth = link
             .bandwidth_bytes
-            .map_or_else(|| "unlimited".to_owned(), |bytes| format!("{}/s", human_bytes(bytes)));
+            .map_or_else(|| "unlimited".to_owned(), |bytes| format!("{}/s", format_byte_size(bytes)));
         table.add_row([
             link.from.clone(),
             link.to.clone(),
@@ -75,7 +75,7 @@ fn print_links(links: &[LinkReport], output: &Output) {
             format!("{} ms", link.delay_us as f64 / 1000.0),
             format!("{} ms", link.jitter_us as f64 / 1000.0),
             bandwidth,
-            human_bytes(link.bytes_total),
+            format_byte_size(link.bytes_total),
         ]);
     }
     output.print_table(&table);

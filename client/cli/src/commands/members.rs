@@ -14,13 +14,13 @@ use crate::args::NodeName;
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Connects to the named node or, if no node is named, to the first node that responds.
-pub(super) async fn connect(
+pub(super) async fn connect_to_named_or_any_node(
     target: &ClusterLocation,
     name: &NodeName,
 ) -> Result<sojourn_client::Client, CliError> {
-    let state = target.load_state().await?;
+    let state = target.load_cluster_state().await?;
     match &name.node {
-        Some(node) => connect_via_node(&state, state.node(node)?, REQUEST_TIMEOUT).await,
+        Some(node) => connect_via_node(&state, state.find_node(node)?, REQUEST_TIMEOUT).await,
         None => connect_to_region(&state, None, REQUEST_TIMEOUT).await,
     }
 }
@@ -38,7 +38,7 @@ pub(crate) fn node_state_name(state: i32) -> &'static str {
 
 /// Prints the cluster's members and the membership epoch, which is the version number of the member list.
 pub(crate) async fn run(target: &ClusterLocation, args: &NodeName, output: &Output) -> Result<(), CliError> {
-    let response = connect(target, args).await?.members().await?;
+    let response = connect_to_named_or_any_node(target, args).await?.members().await?;
     let mut table = Table::new(["ID", "NODE", "REGION", "ADDRESS", "WEIGHT", "STATE", "VOTER"]);
     for member in &response.members {
         let voter = if member.voter { "yes" } else { "no" };
@@ -58,14 +58,14 @@ pub(crate) async fn run(target: &ClusterLocation, args: &NodeName, output: &Outp
     }
     output.print_table(&table);
     output.print_line(format!("cluster {}, epoch {}", response.cluster_id, response.epoch));
-    let members: Vec<_> = response.members.iter().map(member_json).collect();
+    let members: Vec<_> = response.members.iter().map(member_to_json).collect();
     output.print_json(
         &json!({ "cluster_id": response.cluster_id, "epoch": response.epoch, "members": members }),
     );
     Ok(())
 }
 
-fn member_json(member: &Member) -> serde_json::Value {
+fn member_to_json(member: &Member) -> serde_json::Value {
     json!({
         "replica_id": member.replica_id, "name": member.name, "region": member.region,
         "address": member.address, "weight": member.weight, "state": node_state_name(member.state),

@@ -10,11 +10,11 @@ use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table};
 
 use super::levels::with_write_levels;
-use super::receipt::{self, RegionWait, with_region_wait};
+use super::receipt::{self, AwaitedRegions, with_region_wait};
 use crate::args::{AskedArgs, ExportArgs, ImportArgs, NamespaceCommand};
 use crate::export::{
-    ExportKey, ExportSummary, LATER_LOGOUTS_WARNING, VerifiedExportFile, export_file_error, export_namespace,
-    import_files, read_export_key, report_import_counts,
+    ExportKey, ExportSummary, LOGOUTS_AFTER_EXPORT_WARNING, VerifiedExportFile, export_namespace,
+    export_to_cli_error, import_files, read_export_key, report_import_counts,
 };
 use crate::time_format::{format_datetime, format_file_timestamp, format_relative_time};
 
@@ -29,7 +29,7 @@ pub(crate) async fn run(
         NamespaceCommand::List(asked) => list_namespaces(target, asked, output).await,
         NamespaceCommand::Key { out } => {
             ExportKey::generate_file(&out)
-                .map_err(|error| export_file_error("cannot create the key file", &out, error))?;
+                .map_err(|error| export_to_cli_error("cannot create the key file", &out, error))?;
             output.print_line(format!(
                 "created {}; keep it secret, because it decrypts your exports and backups",
                 out.display()
@@ -37,31 +37,31 @@ pub(crate) async fn run(
             output.print_json(&json!({ "key_file": out }));
             Ok(())
         }
-        NamespaceCommand::Export(args) => export(target, args, output).await,
-        NamespaceCommand::Import(args) => import(target, args, output).await,
+        NamespaceCommand::Export(args) => run_export(target, args, output).await,
+        NamespaceCommand::Import(args) => run_import(target, args, output).await,
         NamespaceCommand::Logout { namespace, write, wait, asked } => {
             let client = asked.connect(target).await?;
             let namespace = namespace.name();
             let request = with_write_levels!(client.end_namespace(&namespace), write);
-            let response = with_region_wait!(request, RegionWait::new(wait.clone())).await?;
+            let response = with_region_wait!(request, AwaitedRegions::new(wait.clone())).await?;
             output.print_line(format!("revoked all sessions in namespace {namespace}"));
             receipt::print(&response.receipt, output);
             output.print_json(
                 &json!({ "namespace": namespace, "receipt": receipt::to_json(&response.receipt) }),
             );
-            receipt::ensure_applied(&response.receipt, &wait)
+            receipt::ensure_applied_in_regions(&response.receipt, &wait)
         }
     }
 }
 
-async fn export(target: &ClusterLocation, args: ExportArgs, output: &Output) -> Result<(), CliError> {
+async fn run_export(target: &ClusterLocation, args: ExportArgs, output: &Output) -> Result<(), CliError> {
     let key = read_export_key(&args.copy.key_file)?;
     let client = args.copy.asked.connect(target).await?;
     if let Some(dir) = &args.dir {
         std::fs::create_dir_all(dir)
-            .map_err(|error| CliError::file_io("cannot create directory", dir, error))?;
+            .map_err(|error| CliError::from_file_error("cannot create directory", dir, error))?;
     }
-    let began_at_ms = host::unix_ms();
+    let began_at_ms = host::now_unix_ms();
     let timestamped_name =
         |namespace: &str| format!("{namespace}-{}.sojourn", format_file_timestamp(began_at_ms));
     let file = |namespace: &str| match (&args.out, &args.dir) {
@@ -101,7 +101,7 @@ fn print_export_summary(ExportSummary { namespace, file, counts }: &ExportSummar
 async fn empty_namespace_error(namespace: &str, client: &Client) -> CliError {
     let existing: Vec<String> = client.namespaces().await.unwrap_or_default().into_keys().collect();
     let existing = if existing.is_empty() { "none".to_owned() } else { existing.join(", ") };
-    CliError::Failed(format!("namespace {namespace} has no data to export; existing namespaces: {existing}"))
+    CliError::Other(format!("namespace {namespace} has no data to export; existing namespaces: {existing}"))
 }
 
 async fn list_namespaces(
@@ -120,19 +120,19 @@ async fn list_namespaces(
 
 impl AskedArgs {
     pub(crate) async fn connect(&self, target: &ClusterLocation) -> Result<Client, CliError> {
-        connect_to_region(&target.load_state().await?, self.region.as_deref(), self.timeout).await
+        connect_to_region(&target.load_cluster_state().await?, self.region.as_deref(), self.timeout).await
     }
 }
 
-async fn import(target: &ClusterLocation, args: ImportArgs, output: &Output) -> Result<(), CliError> {
+async fn run_import(target: &ClusterLocation, args: ImportArgs, output: &Output) -> Result<(), CliError> {
     let key = read_export_key(&args.copy.key_file)?;
     let file = VerifiedExportFile::verify(&args.file, &key)?;
     let client = args.copy.asked.connect(target).await?;
     let header = &file.header;
     let at = format_datetime(header.began_at_ms);
-    let ago = format_relative_time(header.began_at_ms, host::unix_ms());
+    let ago = format_relative_time(header.began_at_ms, host::now_unix_ms());
     output.print_note(format!("namespace {} was exported at {at}, {ago}", header.namespace));
-    output.print_note(LATER_LOGOUTS_WARNING);
+    output.print_note(LOGOUTS_AFTER_EXPORT_WARNING);
     let import_counts = import_files(&client, std::slice::from_ref(&file), &key, output).await?;
     output.print_json(&report_import_counts(
         json!({ "namespace": header.namespace }),

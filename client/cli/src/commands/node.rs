@@ -1,12 +1,12 @@
 //! The `sojourn node` command, which changes the membership and controls the processes of a local cluster.
 
 use serde_json::json;
-use sojourn_toolkit::cluster::control::{ControlRequest, ControlResponse, send};
+use sojourn_toolkit::cluster::control::{ControlRequest, ControlResponse, send_control_request};
 use sojourn_toolkit::cluster::{ClusterLocation, ClusterState, NodeProcessReport};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
-use super::members::connect;
+use super::members::connect_to_named_or_any_node;
 use crate::args::{NodeCommand, NodeName};
 use crate::nodes;
 
@@ -19,21 +19,37 @@ pub(crate) async fn run(
     // Validate the name first, so that a typo is reported as a usage error.
     if let NodeCommand::Kill { name } | NodeCommand::Stop { name } | NodeCommand::Restart { name } = &command
     {
-        ClusterState::read(target.local_dir()?)?.node(name)?;
+        ClusterState::read(target.local_dir()?)?.find_node(name)?;
     }
     let any_node = NodeName { node: None };
     let request = match command {
         NodeCommand::Drain(args) => {
-            return nodes::drain(&connect(target, &any_node).await?, &args, output).await;
+            return nodes::drain_node(&connect_to_named_or_any_node(target, &any_node).await?, &args, output)
+                .await;
         }
         NodeCommand::Remove(args) => {
-            return nodes::remove(&connect(target, &any_node).await?, &args, output).await;
+            return nodes::remove_node(
+                &connect_to_named_or_any_node(target, &any_node).await?,
+                &args,
+                output,
+            )
+            .await;
         }
         NodeCommand::Replace(args) => {
-            return nodes::replace(&connect(target, &any_node).await?, &args, output).await;
+            return nodes::replace_node(
+                &connect_to_named_or_any_node(target, &any_node).await?,
+                &args,
+                output,
+            )
+            .await;
         }
         NodeCommand::Reweight(args) => {
-            return nodes::reweight(&connect(target, &any_node).await?, &args, output).await;
+            return nodes::reweight_node(
+                &connect_to_named_or_any_node(target, &any_node).await?,
+                &args,
+                output,
+            )
+            .await;
         }
         NodeCommand::LogFilter { name, filter } => {
             return set_log_filter(target, &name, &filter, output).await;
@@ -44,8 +60,8 @@ pub(crate) async fn run(
         NodeCommand::List => ControlRequest::Nodes,
     };
     let dir = target.local_dir()?;
-    send(dir, &request).await?;
-    if let ControlResponse::Nodes(nodes) = send(dir, &ControlRequest::Nodes).await? {
+    send_control_request(dir, &request).await?;
+    if let ControlResponse::Nodes(nodes) = send_control_request(dir, &ControlRequest::Nodes).await? {
         print_node_processes(&nodes, output);
     }
     Ok(())
@@ -57,8 +73,8 @@ async fn set_log_filter(
     filter: &str,
     output: &Output,
 ) -> Result<(), CliError> {
-    let address = target.load_state().await?.node(name)?.address.clone();
-    let client = connect(target, &NodeName { node: Some(name.to_owned()) }).await?;
+    let address = target.load_cluster_state().await?.find_node(name)?.address.clone();
+    let client = connect_to_named_or_any_node(target, &NodeName { node: Some(name.to_owned()) }).await?;
     let active_filter = client.set_log_filter(&address, filter).await?;
     output.print_line(format!("log filter of {name}: {active_filter}"));
     output.print_json(&json!({ "node": name, "log_filter": active_filter }));

@@ -13,12 +13,12 @@ use sojourn_toolkit::output::{Output, Table};
 
 use super::levels::{to_durability, to_read_consistency, to_write_consistency, with_write_levels};
 use crate::args::{PolicyArgs, PolicyCommand, PolicySetArgs};
-use crate::time_format::human_duration;
+use crate::time_format::format_duration_ms;
 
 /// Lists the policies (timeouts, limits and default consistency levels) of all namespaces, or shows or
 /// replaces the policy of one namespace.
 pub(crate) async fn run(target: &ClusterLocation, args: PolicyArgs, output: &Output) -> Result<(), CliError> {
-    let client = connect_from_args(&target.load_state().await?, &args.reach).await?;
+    let client = connect_from_args(&target.load_cluster_state().await?, &args.reach).await?;
     let namespace_flag = args.reach.namespace;
     let (namespace, policy) = match args.command {
         PolicyCommand::List => return list_policies(&client, output).await,
@@ -57,12 +57,13 @@ async fn list_policies(client: &Client, output: &Output) -> Result<(), CliError>
     for (namespace, policy) in &policies {
         let set = policy_settings(policy)
             .into_iter()
-            .filter_map(|(name, value)| Some(humanize_setting(name, &value?)));
+            .filter_map(|(name, value)| Some(format_policy_setting(name, &value?)));
         let set: Vec<String> = set.map(|(name, value)| format!("{name}={value}")).collect();
         table.add_row([namespace.clone(), policy.version.to_string(), set.join(" ")]);
     }
     output.print_table(&table);
-    let policies: Vec<_> = policies.iter().map(|(namespace, policy)| to_json(namespace, policy)).collect();
+    let policies: Vec<_> =
+        policies.iter().map(|(namespace, policy)| policy_to_json(namespace, policy)).collect();
     output.print_json(&json!({ "policies": policies }));
     Ok(())
 }
@@ -113,23 +114,24 @@ fn policy_settings(policy: &Policy) -> [(&'static str, Option<String>); 12] {
 
 /// Formats a policy setting as a `(name, value)` pair for display. For a timeout, drops the `_ms` suffix from
 /// the name and formats the value as a duration, such as "29 min".
-fn humanize_setting(name: &str, value: &str) -> (String, String) {
+fn format_policy_setting(name: &str, value: &str) -> (String, String) {
     let Some(short) = name.strip_suffix("_ms") else { return (name.to_owned(), value.to_owned()) };
-    (short.to_owned(), value.parse().map_or_else(|_| value.to_owned(), human_duration))
+    (short.to_owned(), value.parse().map_or_else(|_| value.to_owned(), format_duration_ms))
 }
 
 fn print_policy(namespace: &str, policy: &Policy, output: &Output) {
     output.print_line(format!("policy for namespace {namespace}, version {}", policy.version));
     let mut table = Table::new(["SETTING", "VALUE"]);
     for (name, value) in policy_settings(policy) {
-        let (name, value) = humanize_setting(name, &value.unwrap_or_else(|| "(node default)".to_owned()));
+        let (name, value) =
+            format_policy_setting(name, &value.unwrap_or_else(|| "(node default)".to_owned()));
         table.add_row([name, value]);
     }
     output.print_table(&table);
-    output.print_json(&to_json(namespace, policy));
+    output.print_json(&policy_to_json(namespace, policy));
 }
 
-fn to_json(namespace: &str, policy: &Policy) -> serde_json::Value {
+fn policy_to_json(namespace: &str, policy: &Policy) -> serde_json::Value {
     let settings: serde_json::Map<_, _> =
         policy_settings(policy).into_iter().map(|(name, value)| (name.to_owned(), json!(value))).collect();
     json!({ "namespace": namespace, "version": policy.version, "settings": settings })

@@ -9,8 +9,8 @@ use sojourn_toolkit::output::{Output, Table};
 
 use super::feed::to_hex;
 use super::levels::with_write_levels;
-use super::receipt::{self, RegionWait, with_region_wait};
-use super::session::{parse_token, read_session_id};
+use super::receipt::{self, AwaitedRegions, with_region_wait};
+use super::session::{parse_causal_token, read_session_id};
 use crate::args::{PrincipalArgs, PrincipalCommand};
 use crate::time_format::format_relative_time;
 
@@ -21,7 +21,7 @@ pub(crate) async fn run(
     args: PrincipalArgs,
     output: &Output,
 ) -> Result<(), CliError> {
-    let client = connect_from_args(&target.load_state().await?, &args.reach).await?;
+    let client = connect_from_args(&target.load_cluster_state().await?, &args.reach).await?;
     let namespace = &args.reach.namespace;
     match args.command {
         PrincipalCommand::Sessions { principal } => {
@@ -32,24 +32,25 @@ pub(crate) async fn run(
             let request =
                 client.end_session(namespace, &principal, &parse_session_reference(&reference)?, &reason);
             let receipt =
-                with_region_wait!(with_write_levels!(request, write), RegionWait::new(wait.clone())).await?;
+                with_region_wait!(with_write_levels!(request, write), AwaitedRegions::new(wait.clone()))
+                    .await?;
             output.print_line("session permanently revoked");
             receipt::print(&receipt, output);
             let receipt_json = receipt::to_json(&receipt);
             output.print_json(&json!({ "ended": reference, "reason": reason, "receipt": receipt_json }));
-            receipt::ensure_applied(&receipt, &wait)
+            receipt::ensure_applied_in_regions(&receipt, &wait)
         }
         PrincipalCommand::Receipt { token, wait } => {
-            let request = client.principal_receipt(&parse_token("--token", &token)?);
-            let receipt = with_region_wait!(request, RegionWait::new(wait.clone())).await?;
+            let request = client.principal_receipt(&parse_causal_token("--token", &token)?);
+            let receipt = with_region_wait!(request, AwaitedRegions::new(wait.clone())).await?;
             receipt::print(&receipt, output);
             output.print_json(&receipt::to_json(&receipt));
-            receipt::ensure_applied(&receipt, &wait)
+            receipt::ensure_applied_in_regions(&receipt, &wait)
         }
         PrincipalCommand::Logout { principal, keep, write, wait } => {
             let keep = keep.as_deref().map(read_session_id).transpose()?;
             let request = with_write_levels!(client.end_all_sessions(namespace, &principal), write);
-            let request = with_region_wait!(request, RegionWait::new(wait.clone()));
+            let request = with_region_wait!(request, AwaitedRegions::new(wait.clone()));
             let response = match &keep {
                 Some(keep) => request.keep(keep).await?,
                 None => request.await?,
@@ -62,13 +63,13 @@ pub(crate) async fn run(
             receipt::print(&response.receipt, output);
             let receipt = receipt::to_json(&response.receipt);
             output.print_json(&json!({ "principal": principal, "kept": keep.is_some(), "receipt": receipt }));
-            receipt::ensure_applied(&response.receipt, &wait)
+            receipt::ensure_applied_in_regions(&response.receipt, &wait)
         }
     }
 }
 
 fn print_sessions(sessions: &[SessionSummary], output: &Output) {
-    let now_ms = host::unix_ms();
+    let now_ms = host::now_unix_ms();
     let ago = |at_ms: u64| match at_ms {
         0 => "unknown".to_owned(),
         // Clamp to now, because the node's clock may be slightly ahead of this machine's.
@@ -89,11 +90,11 @@ fn print_sessions(sessions: &[SessionSummary], output: &Output) {
         0 => output.print_line("no sessions"),
         _ => output.print_table(&table),
     }
-    let sessions: Vec<_> = sessions.iter().map(to_json).collect();
+    let sessions: Vec<_> = sessions.iter().map(session_summary_to_json).collect();
     output.print_json(&json!({ "sessions": sessions }));
 }
 
-fn to_json(session: &SessionSummary) -> serde_json::Value {
+fn session_summary_to_json(session: &SessionSummary) -> serde_json::Value {
     json!({
         "session_ref": to_hex(&session.session_ref),
         "login_at_ms": session.login_at_ms,

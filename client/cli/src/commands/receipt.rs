@@ -9,21 +9,21 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
 /// The `--wait` value that selects every region.
-const ALL_REGIONS: &str = "all";
+const ALL_REGIONS_KEYWORD: &str = "all";
 
 /// The regions that must apply a revocation before the command returns.
-pub(super) enum RegionWait {
+pub(super) enum AwaitedRegions {
     NoWait,
     AllRegions,
-    Regions(Vec<String>),
+    NamedRegions(Vec<String>),
 }
 
-impl RegionWait {
+impl AwaitedRegions {
     pub(super) fn new(regions: Vec<String>) -> Self {
         match regions.as_slice() {
             [] => Self::NoWait,
-            [region] if region == ALL_REGIONS => Self::AllRegions,
-            _ => Self::Regions(regions),
+            [region] if region == ALL_REGIONS_KEYWORD => Self::AllRegions,
+            _ => Self::NamedRegions(regions),
         }
     }
 }
@@ -32,9 +32,9 @@ impl RegionWait {
 macro_rules! with_region_wait {
     ($call:expr, $wait:expr) => {
         match $wait {
-            $crate::commands::receipt::RegionWait::NoWait => $call,
-            $crate::commands::receipt::RegionWait::AllRegions => $call.wait_all_regions(),
-            $crate::commands::receipt::RegionWait::Regions(regions) => $call.wait_regions(regions),
+            $crate::commands::receipt::AwaitedRegions::NoWait => $call,
+            $crate::commands::receipt::AwaitedRegions::AllRegions => $call.wait_all_regions(),
+            $crate::commands::receipt::AwaitedRegions::NamedRegions(regions) => $call.wait_regions(regions),
         }
     };
 }
@@ -42,8 +42,12 @@ macro_rules! with_region_wait {
 pub(super) use with_region_wait;
 
 /// Returns an error if any of the awaited regions has not yet applied the revocation.
-pub(super) fn ensure_applied(receipt: &Receipt, awaited_regions: &[String]) -> Result<(), CliError> {
-    let is_awaited = |region: &&str| awaited_regions.iter().any(|it| it == ALL_REGIONS || it == region);
+pub(super) fn ensure_applied_in_regions(
+    receipt: &Receipt,
+    awaited_regions: &[String],
+) -> Result<(), CliError> {
+    let is_awaited =
+        |region: &&str| awaited_regions.iter().any(|it| it == ALL_REGIONS_KEYWORD || it == region);
     let pending: Vec<&str> = receipt.pending().filter(is_awaited).collect();
     if pending.is_empty() {
         return Ok(());
@@ -92,7 +96,7 @@ mod tests {
         let regions = [("eu".to_owned(), region(true)), ("us".to_owned(), region(false))].into();
         let receipt = Receipt { regions, ..Receipt::default() };
         let check = |waited: &[&str]| {
-            ensure_applied(&receipt, &waited.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>())
+            ensure_applied_in_regions(&receipt, &waited.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>())
         };
         assert!(check(&[]).is_ok() && check(&["eu"]).is_ok());
         for waited in [&["all"][..], &["us"], &["eu", "us"]] {
@@ -103,9 +107,12 @@ mod tests {
 
     #[test]
     fn parses_wait_option() {
-        let wait = |names: &[&str]| RegionWait::new(names.iter().map(|name| (*name).to_owned()).collect());
-        assert!(matches!(wait(&[]), RegionWait::NoWait));
-        assert!(matches!(wait(&["all"]), RegionWait::AllRegions));
-        assert!(matches!(wait(&["eu", "us"]), RegionWait::Regions(regions) if regions == ["eu", "us"]));
+        let wait =
+            |names: &[&str]| AwaitedRegions::new(names.iter().map(|name| (*name).to_owned()).collect());
+        assert!(matches!(wait(&[]), AwaitedRegions::NoWait));
+        assert!(matches!(wait(&["all"]), AwaitedRegions::AllRegions));
+        assert!(
+            matches!(wait(&["eu", "us"]), AwaitedRegions::NamedRegions(regions) if regions == ["eu", "us"])
+        );
     }
 }

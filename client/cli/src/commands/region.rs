@@ -4,7 +4,7 @@ use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
-use super::members::connect;
+use super::members::connect_to_named_or_any_node;
 use crate::args::{NodeName, RegionCommand};
 use crate::nodes;
 
@@ -14,7 +14,7 @@ pub(crate) async fn run(
     command: RegionCommand,
     output: &Output,
 ) -> Result<(), CliError> {
-    let client = connect(target, &NodeName { node: None }).await?;
+    let client = connect_to_named_or_any_node(target, &NodeName { node: None }).await?;
     let RegionCommand::Remove(args) = command;
     nodes::remove_region(&client, &args, output).await
 }

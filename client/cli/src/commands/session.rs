@@ -12,13 +12,13 @@ use sojourn_toolkit::output::Output;
 use std::io::BufRead;
 
 use super::levels::{to_read_consistency, with_write_levels};
-use super::receipt::{self, RegionWait, with_region_wait};
+use super::receipt::{self, AwaitedRegions, with_region_wait};
 use super::session_format;
 use crate::args::{
     AddArgs, AuthArgs, CreateArgs, GetArgs, ReceiptArgs, RevokeArgs, RotateArgs, SessionArgs, SessionCommand,
     SetArgs, Target, TouchArgs, UnsetArgs,
 };
-use crate::time_format::{format_relative_time, human_duration};
+use crate::time_format::{format_duration_ms, format_relative_time};
 
 /// Runs a `sojourn session` subcommand, using the client, namespace and `--causal-token` option that all
 /// subcommands share.
@@ -35,28 +35,28 @@ pub(crate) async fn run(
     args: SessionArgs,
     output: &Output,
 ) -> Result<(), CliError> {
-    let state = target.load_state().await?;
+    let state = target.load_cluster_state().await?;
     let causal_token =
-        args.causal_token.as_deref().map(|text| parse_token("--causal-token", text)).transpose()?;
+        args.causal_token.as_deref().map(|text| parse_causal_token("--causal-token", text)).transpose()?;
     let client = connect_from_args(&state, &args.reach).await?;
     let runner = SessionCommandRunner { client, namespace: args.reach.namespace, causal_token, output };
     let outcome = match args.command {
-        SessionCommand::Create(args) => runner.create(*args).await,
-        SessionCommand::Get(args) => runner.get(args).await,
-        SessionCommand::Set(args) => runner.set(args).await,
-        SessionCommand::Unset(args) => runner.unset(args).await,
-        SessionCommand::Add(args) => runner.add(args).await,
-        SessionCommand::Touch(args) => runner.touch(args).await,
-        SessionCommand::Rotate(args) => runner.rotate(args).await,
-        SessionCommand::Revoke(args) => runner.revoke(args).await,
-        SessionCommand::Receipt(args) => runner.show_receipt(args).await,
+        SessionCommand::Create(args) => runner.create_session(*args).await,
+        SessionCommand::Get(args) => runner.show_session(args).await,
+        SessionCommand::Set(args) => runner.set_attributes(args).await,
+        SessionCommand::Unset(args) => runner.remove_attributes(args).await,
+        SessionCommand::Add(args) => runner.change_counters_and_sets(args).await,
+        SessionCommand::Touch(args) => runner.touch_session(args).await,
+        SessionCommand::Rotate(args) => runner.rotate_session_id(args).await,
+        SessionCommand::Revoke(args) => runner.revoke_session(args).await,
+        SessionCommand::Receipt(args) => runner.show_revocation_receipt(args).await,
     };
     outcome.map_err(|error| error.with_not_found_hint(&runner.namespace, runner.client.region()))
 }
 
 impl SessionCommandRunner<'_> {
-    async fn create(&self, args: CreateArgs) -> Result<(), CliError> {
-        let mut request = self.client.create(&self.namespace).changes(initial_changes(&args)?);
+    async fn create_session(&self, args: CreateArgs) -> Result<(), CliError> {
+        let mut request = self.client.create(&self.namespace).changes(initial_session_content(&args)?);
         if let Some(idle) = args.idle {
             request = request.idle_timeout_ms(u64::try_from(idle.as_millis()).unwrap_or(u64::MAX));
         }
@@ -64,28 +64,28 @@ impl SessionCommandRunner<'_> {
             request = request.absolute_timeout_ms(u64::try_from(absolute.as_millis()).unwrap_or(u64::MAX));
         }
         let created = with_write_levels!(request, args.write).await?;
-        self.print_new_id(&created.id, &created.token, Some(&created.session));
+        self.print_new_session_id(&created.id, &created.token, Some(&created.session));
         Ok(())
     }
 
-    async fn rotate(&self, args: RotateArgs) -> Result<(), CliError> {
+    async fn rotate_session_id(&self, args: RotateArgs) -> Result<(), CliError> {
         let id = target_session_id(&args.target)?;
         let mut request = with_write_levels!(self.client.rotate(&self.namespace, &id).touch(), args.write);
         if let Some(grace) = args.grace {
             request = request.grace_ms(u32::try_from(grace.as_millis()).unwrap_or(u32::MAX));
         }
         if args.auth.principal.is_some() {
-            request = request.changes(with_login(Changes::new(), &args.auth));
+            request = request.changes(add_login_from_args(Changes::new(), &args.auth));
         }
         if let Some(token) = &self.causal_token {
             request = request.after(token);
         }
         let rotated = request.return_session().await?;
-        self.print_new_id(&rotated.id, &rotated.token, rotated.session.as_ref());
+        self.print_new_session_id(&rotated.id, &rotated.token, rotated.session.as_ref());
         Ok(())
     }
 
-    fn print_new_id(&self, id: &SessionId, token: &CausalToken, session: Option<&Session>) {
+    fn print_new_session_id(&self, id: &SessionId, token: &CausalToken, session: Option<&Session>) {
         let token = STANDARD.encode(token.as_bytes());
         self.output.print_line(id.reveal());
         self.output.print_note("Keep this session ID secret. It cannot be retrieved later.");
@@ -97,7 +97,7 @@ impl SessionCommandRunner<'_> {
         }));
     }
 
-    async fn get(&self, args: GetArgs) -> Result<(), CliError> {
+    async fn show_session(&self, args: GetArgs) -> Result<(), CliError> {
         let id = target_session_id(&args.target)?;
         let mut request = self.client.get(&self.namespace, &id).attributes(args.attributes);
         if let Some(level) = args.consistency {
@@ -119,7 +119,7 @@ impl SessionCommandRunner<'_> {
         let read = request.await?;
         session_format::print(&read.session, self.output);
         for (region, staleness_ms) in &read.revocations_staleness_ms {
-            let age = staleness_ms.map_or_else(|| "unknown".to_owned(), human_duration);
+            let age = staleness_ms.map_or_else(|| "unknown".to_owned(), format_duration_ms);
             self.output.print_line(format!("revocation lag for {region}: {age}"));
         }
         self.output.print_note(format!("causal token: {}", STANDARD.encode(read.token.as_bytes())));
@@ -131,7 +131,7 @@ impl SessionCommandRunner<'_> {
         Ok(())
     }
 
-    async fn set(&self, args: SetArgs) -> Result<(), CliError> {
+    async fn set_attributes(&self, args: SetArgs) -> Result<(), CliError> {
         let mut changes = Changes::new();
         for pair in &args.attributes {
             let (name, value) = args.parse_attribute(pair)?;
@@ -149,12 +149,12 @@ impl SessionCommandRunner<'_> {
         self.send_update(request, args.write).await
     }
 
-    async fn unset(&self, args: UnsetArgs) -> Result<(), CliError> {
+    async fn remove_attributes(&self, args: UnsetArgs) -> Result<(), CliError> {
         let changes = args.names.iter().fold(Changes::new(), Changes::remove);
-        self.update(&args.target, changes, args.write).await
+        self.update_session(&args.target, changes, args.write).await
     }
 
-    async fn add(&self, args: AddArgs) -> Result<(), CliError> {
+    async fn change_counters_and_sets(&self, args: AddArgs) -> Result<(), CliError> {
         let mut changes = Changes::new();
         for pair in &args.counters {
             let (name, text) = split_name_value(pair)?;
@@ -171,10 +171,15 @@ impl SessionCommandRunner<'_> {
             let (set, member) = split_name_value(pair)?;
             changes = changes.remove_member(set, member.to_owned());
         }
-        self.update(&args.target, changes, args.write).await
+        self.update_session(&args.target, changes, args.write).await
     }
 
-    async fn update(&self, target: &Target, changes: Changes, write: WriteArgs) -> Result<(), CliError> {
+    async fn update_session(
+        &self,
+        target: &Target,
+        changes: Changes,
+        write: WriteArgs,
+    ) -> Result<(), CliError> {
         let id = target_session_id(target)?;
         self.send_update(self.client.update(&self.namespace, &id, changes), write).await
     }
@@ -185,11 +190,11 @@ impl SessionCommandRunner<'_> {
             request = request.after(token);
         }
         let updated = request.await?;
-        self.print_result("updated", &updated.token, json!({}));
+        self.print_write_result("updated", &updated.token, json!({}));
         Ok(())
     }
 
-    async fn touch(&self, args: TouchArgs) -> Result<(), CliError> {
+    async fn touch_session(&self, args: TouchArgs) -> Result<(), CliError> {
         let id = target_session_id(&args.target)?;
         let mut request = with_write_levels!(self.client.touch(&self.namespace, &id), args.write);
         if let Some(idle) = args.idle {
@@ -199,43 +204,49 @@ impl SessionCommandRunner<'_> {
             request = request.after(token);
         }
         let touched = request.await?;
-        let expiry = format_relative_time(touched.expires_at_ms, host::unix_ms());
+        let expiry = format_relative_time(touched.expires_at_ms, host::now_unix_ms());
         let fields = json!({ "expires_at_ms": touched.expires_at_ms });
-        self.print_result(&format!("touched; the session expires {expiry} if idle"), &touched.token, fields);
+        self.print_write_result(
+            &format!("touched; the session expires {expiry} if idle"),
+            &touched.token,
+            fields,
+        );
         Ok(())
     }
 
-    async fn revoke(&self, args: RevokeArgs) -> Result<(), CliError> {
+    async fn revoke_session(&self, args: RevokeArgs) -> Result<(), CliError> {
         let id = target_session_id(&args.target)?;
         let mut request = self.client.revoke(&self.namespace, &id, &args.reason);
         if let Some(token) = &self.causal_token {
             request = request.after(token);
         }
-        let request =
-            with_region_wait!(with_write_levels!(request, args.write), RegionWait::new(args.wait.clone()));
+        let request = with_region_wait!(
+            with_write_levels!(request, args.write),
+            AwaitedRegions::new(args.wait.clone())
+        );
         let revoked = request.await?;
         let mut fields = json!({ "revoked_at_ms": revoked.revoked_at_ms, "reason": revoked.reason });
         fields["receipt"] = receipt::to_json(&revoked.receipt);
         receipt::print(&revoked.receipt, self.output);
-        self.print_result(
+        self.print_write_result(
             &format!("session permanently revoked (reason: {})", revoked.reason),
             &revoked.token,
             fields,
         );
-        receipt::ensure_applied(&revoked.receipt, &args.wait)
+        receipt::ensure_applied_in_regions(&revoked.receipt, &args.wait)
     }
 
-    async fn show_receipt(&self, args: ReceiptArgs) -> Result<(), CliError> {
+    async fn show_revocation_receipt(&self, args: ReceiptArgs) -> Result<(), CliError> {
         let id = target_session_id(&args.target)?;
-        let token = parse_token("--token", &args.token)?;
+        let token = parse_causal_token("--token", &args.token)?;
         let request = self.client.receipt(&self.namespace, &id, &token);
-        let receipt = with_region_wait!(request, RegionWait::new(args.wait.clone())).await?;
+        let receipt = with_region_wait!(request, AwaitedRegions::new(args.wait.clone())).await?;
         receipt::print(&receipt, self.output);
         self.output.print_json(&receipt::to_json(&receipt));
-        receipt::ensure_applied(&receipt, &args.wait)
+        receipt::ensure_applied_in_regions(&receipt, &args.wait)
     }
 
-    fn print_result(&self, text: &str, token: &CausalToken, mut fields: Json) {
+    fn print_write_result(&self, text: &str, token: &CausalToken, mut fields: Json) {
         let token = STANDARD.encode(token.as_bytes());
         self.output.print_line(text);
         self.output.print_note(format!("causal token: {token}"));
@@ -256,7 +267,7 @@ impl SetArgs {
     }
 }
 
-fn initial_changes(args: &CreateArgs) -> Result<Changes, CliError> {
+fn initial_session_content(args: &CreateArgs) -> Result<Changes, CliError> {
     let mut changes = Changes::new();
     for pair in &args.attributes.text {
         let (name, text) = split_name_value(pair)?;
@@ -266,12 +277,12 @@ fn initial_changes(args: &CreateArgs) -> Result<Changes, CliError> {
         let (name, text) = split_name_value(pair)?;
         changes = changes.set(name, Value::json(text));
     }
-    Ok(with_login(changes, &args.auth))
+    Ok(add_login_from_args(changes, &args.auth))
 }
 
-fn with_login(changes: Changes, args: &AuthArgs) -> Changes {
+fn add_login_from_args(changes: Changes, args: &AuthArgs) -> Changes {
     let Some(principal) = &args.principal else { return changes };
-    let mut auth = Auth::new(principal).level(args.level).auth_time_ms(host::unix_ms());
+    let mut auth = Auth::new(principal).level(args.level).auth_time_ms(host::now_unix_ms());
     auth.methods.clone_from(&args.methods);
     auth.roles.clone_from(&args.roles);
     changes.auth(auth).device(&args.device)
@@ -290,7 +301,7 @@ pub(super) fn read_session_id(id: &str) -> Result<SessionId, CliError> {
     std::io::stdin()
         .lock()
         .read_line(&mut line)
-        .map_err(|error| CliError::io("cannot read the session ID from standard input", error))?;
+        .map_err(|error| CliError::from_io_error("cannot read the session ID from standard input", error))?;
     Ok(SessionId::new(line.trim()))
 }
 
@@ -307,7 +318,7 @@ fn decode_base64(text: &str) -> Result<Vec<u8>, CliError> {
 
 /// Decodes a base64 causal token, which identifies earlier writes that a request must observe. `argument` is
 /// the name of the flag, for the error message.
-pub(super) fn parse_token(argument: &str, text: &str) -> Result<CausalToken, CliError> {
+pub(super) fn parse_causal_token(argument: &str, text: &str) -> Result<CausalToken, CliError> {
     let bytes = STANDARD.decode(text);
     bytes.map(CausalToken::from_bytes).map_err(|_| CliError::Usage(format!("{argument} is not valid base64")))
 }

@@ -29,7 +29,7 @@ pub(super) fn print(session: &Session, output: &Output) {
         let members: Vec<_> = members.iter().map(|member| String::from_utf8_lossy(member)).collect();
         table.add_row(["set".into(), name.clone(), members.join(",")]);
     }
-    let now_ms = host::unix_ms();
+    let now_ms = host::now_unix_ms();
     for (name, at_ms) in [
         ("created", session.created_at_ms),
         ("last used", session.last_seen_ms),
@@ -47,8 +47,11 @@ pub(super) fn print(session: &Session, output: &Output) {
 
 /// Converts a session to the JSON object that the CLI prints.
 pub(super) fn to_json(session: &Session) -> Json {
-    let attributes: Map<String, Json> =
-        session.attributes.iter().map(|(name, value)| (name.clone(), value_json(value))).collect();
+    let attributes: Map<String, Json> = session
+        .attributes
+        .iter()
+        .map(|(name, value)| (name.clone(), attribute_value_to_json(value)))
+        .collect();
     let sets: Map<String, Json> = session
         .sets
         .iter()
@@ -74,24 +77,25 @@ pub(super) fn format_value(value: &Value) -> String {
 }
 
 /// Converts an attribute value to a JSON object whose key indicates the value's type.
-pub(super) fn value_json(value: &Value) -> Json {
+pub(super) fn attribute_value_to_json(value: &Value) -> Json {
     match value {
         Value::Text(text) => json!({ "text": text }),
-        Value::Json(document) => document_json(document),
+        Value::Json(document) => json_attribute_to_output(document),
         Value::Data(bytes) => json!({ "data_base64": STANDARD.encode(bytes) }),
     }
 }
 
 /// The maximum nesting depth of a JSON attribute value that is embedded in the CLI's JSON output. Many
 /// parsers reject more than 128 levels, and the enclosing output uses a few of those.
-const JSON_DEPTH_MAX: usize = 100;
+const JSON_NESTING_DEPTH_MAX: usize = 100;
 
 /// Converts a JSON attribute value to an object for the output.
 ///
 /// The `json` field contains the parsed document, or null if the document is invalid or too deeply nested. If
 /// that field does not reproduce the original text exactly, `json_text` contains the original.
-fn document_json(document: &str) -> Json {
-    let parsed = serde_json::from_str(document).ok().filter(|parsed| nesting_depth(parsed) <= JSON_DEPTH_MAX);
+fn json_attribute_to_output(document: &str) -> Json {
+    let parsed =
+        serde_json::from_str(document).ok().filter(|parsed| nesting_depth(parsed) <= JSON_NESTING_DEPTH_MAX);
     let parsed: Json = parsed.unwrap_or_default();
     let printed = parsed.to_string();
     if printed == document {

@@ -3,44 +3,44 @@
 use serde_json::json;
 use sojourn_client::cluster_types::GetStatusResponse;
 use sojourn_toolkit::cluster::{
-    ClusterLocation, DigestComparison, NodeView, compare_digests, fetch_member_views,
+    ClusterLocation, DigestComparison, NodeStatusView, compare_digests, fetch_member_views,
 };
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
-use sojourn_toolkit::output::{Output, Table, human_bytes};
+use sojourn_toolkit::output::{Output, Table, format_byte_size};
 use std::collections::BTreeSet;
 
 use super::members::REQUEST_TIMEOUT;
 use crate::args::StatusArgs;
-use crate::doctor::{Cause, Finding, diagnose};
-use crate::time_format::human_duration;
+use crate::doctor::{Finding, ProblemKind, diagnose_cluster};
+use crate::time_format::format_duration_ms;
 
 /// Prints the status of every node and any problems found. With `--digests`, also compares the replicas'
 /// content hashes, and fails if they differ.
 pub(crate) async fn run(target: &ClusterLocation, args: StatusArgs, output: &Output) -> Result<(), CliError> {
     let views = fetch_member_views(target, REQUEST_TIMEOUT, args.digests).await?;
     output.print_table(&status_table(&views));
-    let findings = diagnose(&views, host::unix_ms());
+    let findings = diagnose_cluster(&views, host::now_unix_ms());
     output.print_line(describe_raft_leader(&views, &findings));
     describe_rebalancing(&views).into_iter().for_each(|line| output.print_line(line));
     for finding in &findings {
-        output.print_line(format!("✗ {}", finding.headline()));
+        output.print_line(format!("✗ {}", finding.summary_line()));
     }
     if !findings.is_empty() {
         output.print_line("Run `sojourn doctor` for effects and remedies.");
     }
     let comparison = args.digests.then(|| compare_digests(&views));
     output.print_json(&json!({
-        "nodes": views.iter().map(view_json).collect::<Vec<_>>(),
+        "nodes": views.iter().map(node_status_to_json).collect::<Vec<_>>(),
         "findings": findings,
-        "digests": comparison.as_ref().map(comparison_json),
+        "digests": comparison.as_ref().map(digest_comparison_to_json),
     }));
     comparison.map_or(Ok(()), |comparison| report_digest_comparison(&comparison, output))
 }
 
 /// Returns the output line that names the Raft leader. If the Raft majority is lost, the line says "none":
 /// nodes still report their last leader, but it cannot commit anything.
-fn describe_raft_leader(views: &[NodeView], findings: &[Finding]) -> String {
+fn describe_raft_leader(views: &[NodeStatusView], findings: &[Finding]) -> String {
     let statuses = || views.iter().filter_map(|view| view.status.as_ref().ok());
     let name = |id: u32| {
         let mut nodes = statuses().filter_map(|status| status.node.as_ref());
@@ -53,14 +53,14 @@ fn describe_raft_leader(views: &[NodeView], findings: &[Finding]) -> String {
     let current = with_leader().filter(|status| Some(status.raft_term) == term);
     let leaders: BTreeSet<u32> = current.map(|status| status.raft_leader).collect();
     let leaders: Vec<String> = leaders.into_iter().map(name).collect();
-    if leaders.is_empty() || findings.iter().any(|finding| finding.cause == Cause::NoRaftMajority) {
+    if leaders.is_empty() || findings.iter().any(|finding| finding.cause == ProblemKind::NoRaftMajority) {
         return "Raft leader: none".to_owned();
     }
     format!("Raft leader: {}", leaders.join(" or "))
 }
 
 /// Returns a line for each distinct rebalancing state that the nodes report.
-fn describe_rebalancing(views: &[NodeView]) -> BTreeSet<String> {
+fn describe_rebalancing(views: &[NodeStatusView]) -> BTreeSet<String> {
     let statuses = views.iter().filter_map(|view| view.status.as_ref().ok());
     let changing = statuses.filter(|status| status.next_layout_version > 0);
     let line = |status: &GetStatusResponse| {
@@ -76,12 +76,12 @@ fn describe_rebalancing(views: &[NodeView]) -> BTreeSet<String> {
 /// returned no digests.
 fn report_digest_comparison(comparison: &DigestComparison, output: &Output) -> Result<(), CliError> {
     if comparison.is_converged() {
-        let DigestComparison { compared_partitions, single_replica_partitions, .. } = comparison;
-        output.print_line(match (compared_partitions, single_replica_partitions) {
-            (0, single_replica_partitions) => {
-                format!("✓ {single_replica_partitions} partitions have one replica each, so there is nothing to compare")
+        let DigestComparison { compared_partition_count, single_replica_partition_count, .. } = comparison;
+        output.print_line(match (compared_partition_count, single_replica_partition_count) {
+            (0, single_replica_partition_count) => {
+                format!("✓ {single_replica_partition_count} partitions have one replica each, so there is nothing to compare")
             }
-            (compared_partitions, _) => format!("✓ all replicas of {compared_partitions} partitions have equal digests"),
+            (compared_partition_count, _) => format!("✓ all replicas of {compared_partition_count} partitions have equal digests"),
         });
         return Ok(());
     }
@@ -100,7 +100,7 @@ fn report_digest_comparison(comparison: &DigestComparison, output: &Output) -> R
     )))
 }
 
-fn status_table(views: &[NodeView]) -> Table {
+fn status_table(views: &[NodeStatusView]) -> Table {
     let mut table =
         Table::new(["NODE", "REGION", "STATE", "SESSIONS", "LAG", "MEMORY", "LOG", "DISK", "UPTIME"]);
     for view in views {
@@ -110,19 +110,19 @@ fn status_table(views: &[NodeView]) -> Table {
         table.add_row([
             view.node.name.clone(),
             view.node.region.clone(),
-            view.state_label().to_owned(),
-            view.live_sessions().map(|count| count.to_string()).unwrap_or_default(),
-            cell(&|_| human_duration(view.lag_ms())),
-            cell(&|status| human_bytes(status.resident_bytes)),
-            cell(&|status| human_bytes(status.log_bytes)),
-            cell(&|status| human_bytes(status.disk_bytes)),
-            cell(&|status| status.uptime_ms.map(human_duration).unwrap_or_default()),
+            view.readiness_label().to_owned(),
+            view.live_session_count().map(|count| count.to_string()).unwrap_or_default(),
+            cell(&|_| format_duration_ms(view.highest_replication_lag_ms())),
+            cell(&|status| format_byte_size(status.resident_bytes)),
+            cell(&|status| format_byte_size(status.log_bytes)),
+            cell(&|status| format_byte_size(status.disk_bytes)),
+            cell(&|status| status.uptime_ms.map(format_duration_ms).unwrap_or_default()),
         ]);
     }
     table
 }
 
-fn view_json(view: &NodeView) -> serde_json::Value {
+fn node_status_to_json(view: &NodeStatusView) -> serde_json::Value {
     let node = &view.node;
     let status = match &view.status {
         Ok(status) => status,
@@ -158,9 +158,9 @@ fn view_json(view: &NodeView) -> serde_json::Value {
     })
 }
 
-fn comparison_json(comparison: &DigestComparison) -> serde_json::Value {
+fn digest_comparison_to_json(comparison: &DigestComparison) -> serde_json::Value {
     json!({
-        "agree": comparison.is_converged(), "partitions_compared": comparison.compared_partitions,
+        "agree": comparison.is_converged(), "partitions_compared": comparison.compared_partition_count,
         "differing": comparison.divergent_partitions, "without_digests": comparison.nodes_without_digests,
     })
 }

@@ -8,17 +8,17 @@ use std::time::Duration;
 use serde_json::json;
 use sojourn_toolkit::cluster::control::{self, ControlRequest, ControlResponse};
 use sojourn_toolkit::cluster::{
-    BASE_PORT_DEFAULT, LocalCluster, LocalClusterSpec, NodeProcessReport, NodeView,
+    BASE_PORT_DEFAULT, LocalCluster, LocalClusterSpec, NodeProcessReport, NodeStatusView,
 };
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::up_table::LiveTable;
+use super::up_table::LiveNodeTable;
 use crate::args::UpArgs;
 
 /// How often the node table is refreshed.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+const TABLE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The default HTTP port for the first node's web console and metrics. It is used only if the first node's
 /// gRPC port is `BASE_PORT_DEFAULT`.
@@ -28,37 +28,39 @@ const REDIS_PORT_DEFAULT: u16 = 7201;
 
 /// Runs a local cluster until Ctrl-C or SIGTERM.
 pub(crate) async fn run(data_dir: &Path, args: UpArgs, output: &Output) -> Result<(), CliError> {
-    if let Ok(ControlResponse::Nodes(nodes)) = control::send(data_dir, &ControlRequest::Nodes).await {
-        return Err(CliError::Failed(already_running_message(data_dir, &nodes)));
+    if let Ok(ControlResponse::Nodes(nodes)) =
+        control::send_control_request(data_dir, &ControlRequest::Nodes).await
+    {
+        return Err(CliError::Other(already_running_message(data_dir, &nodes)));
     }
-    let mut plan = LocalClusterSpec::new(data_dir, &args.shape, args.base_port)?;
-    plan.operations_base_port =
-        args.operations_port.or_else(|| default_port_if_free(&plan, OPERATIONS_PORT_DEFAULT));
-    plan.redis_base_port = args.redis_port.or_else(|| default_port_if_free(&plan, REDIS_PORT_DEFAULT));
+    let mut spec = LocalClusterSpec::new(data_dir, &args.shape, args.base_port)?;
+    spec.operations_base_port =
+        args.operations_port.or_else(|| default_port_if_free(&spec, OPERATIONS_PORT_DEFAULT));
+    spec.redis_base_port = args.redis_port.or_else(|| default_port_if_free(&spec, REDIS_PORT_DEFAULT));
     // Install the signal handlers before starting any node, so that an early Ctrl-C still stops the nodes
     // cleanly.
     let mut shutdown = ShutdownSignals::new()?;
-    output.print_note(format!("starting {} nodes in {}", plan.state.nodes.len(), plan.dir.display()));
-    let cluster = Arc::new(LocalCluster::start(plan).await?);
+    output.print_note(format!("starting {} nodes in {}", spec.cluster_state.nodes.len(), spec.dir.display()));
+    let cluster = Arc::new(LocalCluster::start(spec).await?);
     let outcome = tokio::select! {
         outcome = monitor_cluster(&cluster, output) => outcome,
-        () = shutdown.wait() => Ok(()),
+        () = shutdown.wait_for_signal() => Ok(()),
     };
     output.print_note("stopping the cluster; its data is kept");
     cluster.stop().await?;
     // Ignore the error: the socket may already be gone.
-    let _ = std::fs::remove_file(&cluster.state().control_socket);
+    let _ = std::fs::remove_file(&cluster.cluster_state().control_socket);
     outcome
 }
 
 /// Returns `first_port` if enough consecutive ports are free from there to give one to each node. Returns
 /// `None` if they are not, or if the first node's gRPC port is not `BASE_PORT_DEFAULT`.
-fn default_port_if_free(plan: &LocalClusterSpec, first: u16) -> Option<u16> {
-    let nodes = &plan.state.nodes;
+fn default_port_if_free(spec: &LocalClusterSpec, first_port: u16) -> Option<u16> {
+    let nodes = &spec.cluster_state.nodes;
     let uses_default_base_port = nodes.first()?.address == format!("127.0.0.1:{BASE_PORT_DEFAULT}");
-    let mut ports = (first..).take(nodes.len());
+    let mut ports = (first_port..).take(nodes.len());
     (uses_default_base_port && ports.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()))
-        .then_some(first)
+        .then_some(first_port)
 }
 
 fn already_running_message(data_dir: &Path, nodes: &[NodeProcessReport]) -> String {
@@ -75,7 +77,7 @@ fn already_running_message(data_dir: &Path, nodes: &[NodeProcessReport]) -> Stri
 /// Serves the control socket, waits until all nodes are ready, and then keeps refreshing the node table.
 /// Returns only on an error.
 async fn monitor_cluster(cluster: &Arc<LocalCluster>, output: &Output) -> Result<(), CliError> {
-    control::serve(cluster.clone())?;
+    control::spawn_control_server(cluster.clone())?;
     let mut ready = 0;
     cluster
         .wait_until_ready(|views| {
@@ -87,19 +89,19 @@ async fn monitor_cluster(cluster: &Arc<LocalCluster>, output: &Output) -> Result
         })
         .await?;
     print_getting_started(cluster, output);
-    let mut table = LiveTable::new(output);
+    let mut table = LiveNodeTable::new(output);
     loop {
-        let views: Vec<NodeView> = cluster.fetch_node_views(false).await;
-        table.update(&views, &cluster.links().link_reports());
-        if let Err(error) = cluster.check_alive().await {
-            table.warn(&error.to_string());
+        let views: Vec<NodeStatusView> = cluster.fetch_node_views(false).await;
+        table.update(&views, &cluster.wan_links().link_reports());
+        if let Err(error) = cluster.ensure_no_node_crashed().await {
+            table.print_warning(&error.to_string());
         }
-        tokio::time::sleep(REFRESH_INTERVAL).await;
+        tokio::time::sleep(TABLE_REFRESH_INTERVAL).await;
     }
 }
 
 fn print_getting_started(cluster: &LocalCluster, output: &Output) {
-    let state = cluster.state();
+    let state = cluster.cluster_state();
     let dir = cluster.spec().dir.display();
     let first = &state.nodes[0];
     let first_region = &first.region;
@@ -142,20 +144,24 @@ fn print_getting_started(cluster: &LocalCluster, output: &Output) {
 
 /// Listeners for SIGINT and SIGTERM, either of which stops the cluster.
 struct ShutdownSignals {
-    interrupt: tokio::signal::unix::Signal,
-    terminate: tokio::signal::unix::Signal,
+    sigint_listener: tokio::signal::unix::Signal,
+    sigterm_listener: tokio::signal::unix::Signal,
 }
 
 impl ShutdownSignals {
     fn new() -> Result<Self, CliError> {
-        let listen = |kind| signal(kind).map_err(|error| CliError::io("cannot listen for signals", error));
-        Ok(Self { interrupt: listen(SignalKind::interrupt())?, terminate: listen(SignalKind::terminate())? })
+        let listen =
+            |kind| signal(kind).map_err(|error| CliError::from_io_error("cannot listen for signals", error));
+        Ok(Self {
+            sigint_listener: listen(SignalKind::interrupt())?,
+            sigterm_listener: listen(SignalKind::terminate())?,
+        })
     }
 
-    async fn wait(&mut self) {
+    async fn wait_for_signal(&mut self) {
         tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
+            _ = self.sigint_listener.recv() => {}
+            _ = self.sigterm_listener.recv() => {}
         }
     }
 }

@@ -31,7 +31,7 @@ pub(crate) async fn run(target: &ClusterLocation, args: WatchArgs, output: &Outp
 }
 
 async fn start_watch(target: &ClusterLocation, args: &WatchArgs) -> Result<Watch, CliError> {
-    let client = feed::connect(target, &args.source.teller).await?;
+    let client = feed::connect_for_feed(target, &args.source.teller).await?;
     let mut request = client.watch(args.source.namespace.name());
     if let Some(principal) = &args.principal {
         request = request.principal(principal);
@@ -55,5 +55,5 @@ async fn start_watch(target: &ClusterLocation, args: &WatchArgs) -> Result<Watch
 
 fn print_event(event: &WatchEvent, output: &Output) {
     output.print_line(feed::format_event(event));
-    output.print_json_line(&feed::to_json(event));
+    output.print_json_line(&feed::event_to_json(event));
 }

@@ -10,64 +10,76 @@ const NAMESPACE: &str = "shop";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An example application that is connected to one region.
-pub(crate) struct App {
+pub(crate) struct DemoApp {
     client: Client,
 }
 
 /// The demo's three applications, by region.
 pub(crate) struct RegionalApps {
     /// The application in Europe.
-    pub(crate) eu: App,
+    pub(crate) eu: DemoApp,
     /// The application in the United States.
-    pub(crate) us: App,
+    pub(crate) us: DemoApp,
     /// The application in Asia-Pacific.
-    pub(crate) ap: App,
+    pub(crate) ap: DemoApp,
 }
 
 impl RegionalApps {
     /// Connects each application to the nodes of its region.
     pub(crate) async fn connect(cluster: &LocalCluster) -> Result<Self, CliError> {
         let app = async |region: &str| {
-            Ok::<_, CliError>(App {
-                client: connect_to_region(cluster.state(), Some(region), REQUEST_TIMEOUT).await?,
+            Ok::<_, CliError>(DemoApp {
+                client: connect_to_region(cluster.cluster_state(), Some(region), REQUEST_TIMEOUT).await?,
             })
         };
         Ok(Self { eu: app("eu").await?, us: app("us").await?, ap: app("ap").await? })
     }
 }
 
-impl App {
+impl DemoApp {
     /// Creates a session. Returns its ID, and a causal token with which another region can wait for the new
     /// session.
-    pub(crate) async fn create(&self, changes: Changes) -> Result<(SessionId, CausalToken), Error> {
+    pub(crate) async fn create_session(&self, changes: Changes) -> Result<(SessionId, CausalToken), Error> {
         let created = self.client.create(NAMESPACE).changes(changes).await?;
         Ok((created.id, created.token))
     }
 
     /// Reads a session, after waiting until this region has received the writes that `token` identifies.
-    pub(crate) async fn read_after(&self, id: &SessionId, token: &CausalToken) -> Result<Session, Error> {
+    pub(crate) async fn read_session_after(
+        &self,
+        id: &SessionId,
+        token: &CausalToken,
+    ) -> Result<Session, Error> {
         Ok(self.client.get(NAMESPACE, id).after(token).await?.session)
     }
 
     /// Reads a session as this region currently sees it.
-    pub(crate) async fn read(&self, id: &SessionId) -> Result<Session, Error> {
+    pub(crate) async fn read_session(&self, id: &SessionId) -> Result<Session, Error> {
         Ok(self.client.get(NAMESPACE, id).await?.session)
     }
 
     /// Applies `changes` to a session, and returns a causal token with which a later read can wait for this
     /// write.
-    pub(crate) async fn write(&self, id: &SessionId, changes: Changes) -> Result<CausalToken, Error> {
+    pub(crate) async fn update_session(
+        &self,
+        id: &SessionId,
+        changes: Changes,
+    ) -> Result<CausalToken, Error> {
         Ok(self.client.update(NAMESPACE, id, changes).await?.token)
     }
 
     /// Applies `changes` to a session, and waits until the write is synced to disk.
-    pub(crate) async fn write_synced(&self, id: &SessionId, changes: Changes) -> Result<CausalToken, Error> {
+    pub(crate) async fn update_session_synced(
+        &self,
+        id: &SessionId,
+        changes: Changes,
+    ) -> Result<CausalToken, Error> {
         let request = self.client.update(NAMESPACE, id, changes);
         Ok(request.durability(sojourn_client::Durability::Synced).await?.token)
     }
 
     /// Marks a session as in use, which restarts its idle timeout.
-    pub(crate) async fn touch(&self, id: &SessionId) -> Result<(), Error> {
+    pub(crate) async fn touch_session(&self, id: &SessionId) -> Result<(), Error> {
         self.client.touch(NAMESPACE, id).await.map(|_| ())
     }
 
@@ -78,6 +90,6 @@ impl App {
 }
 
 /// Returns "OK" for a successful result, and otherwise the error's reason code.
-pub(crate) fn result_code<T>(result: &Result<T, Error>) -> String {
+pub(crate) fn ok_or_error_reason<T>(result: &Result<T, Error>) -> String {
     result.as_ref().err().map_or_else(|| "OK".to_owned(), |error| error.reason().to_owned())
 }

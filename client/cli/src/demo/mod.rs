@@ -25,10 +25,10 @@ pub(crate) async fn run(args: DemoArgs, output: &Output) -> Result<(), CliError>
     let temp_dir = tempfile::Builder::new()
         .prefix("sojourn-demo-")
         .tempdir()
-        .map_err(|error| CliError::io("cannot create a temporary directory", error))?;
+        .map_err(|error| CliError::from_io_error("cannot create a temporary directory", error))?;
     let outcome = tokio::select! {
-        outcome = run_in_dir(temp_dir.path(), &args, output) => outcome,
-        _ = tokio::signal::ctrl_c() => Err(CliError::Failed("interrupted".into())),
+        outcome = run_demo_in_dir(temp_dir.path(), &args, output) => outcome,
+        _ = tokio::signal::ctrl_c() => Err(CliError::Other("interrupted".into())),
     };
     if args.keep {
         output.print_note(format!("kept the cluster's files in {}", temp_dir.keep().display()));
@@ -36,16 +36,16 @@ pub(crate) async fn run(args: DemoArgs, output: &Output) -> Result<(), CliError>
     outcome
 }
 
-async fn run_in_dir(dir: &Path, args: &DemoArgs, output: &Output) -> Result<(), CliError> {
+async fn run_demo_in_dir(dir: &Path, args: &DemoArgs, output: &Output) -> Result<(), CliError> {
     let started = host::now();
-    let cluster = LocalCluster::start(demo_cluster_plan(dir, args)?).await?;
+    let cluster = LocalCluster::start(demo_cluster_spec(dir, args)?).await?;
     let mut transcript = Transcript::new(output, started);
     transcript.start_step(&format!(
         "Start three regions of three nodes, with {} ms one-way latency between regions",
         args.wan.as_millis()
     ));
     cluster.wait_until_ready(|_| ()).await?;
-    transcript.check(
+    transcript.check_equal(
         "nine nodes are ready",
         9,
         cluster.fetch_node_views(false).await.iter().filter(|v| v.is_ready()).count(),
@@ -55,13 +55,13 @@ async fn run_in_dir(dir: &Path, args: &DemoArgs, output: &Output) -> Result<(), 
         Err(error) => Err(error),
     };
     if let Err(error) = scenario_result {
-        transcript.check("the demo runs to completion", String::new(), error.to_string());
+        transcript.check_equal("the demo runs to completion", String::new(), error.to_string());
     }
     cluster.stop().await?;
     report_results(&transcript, output)
 }
 
-fn demo_cluster_plan(dir: &Path, args: &DemoArgs) -> Result<LocalClusterSpec, CliError> {
+fn demo_cluster_spec(dir: &Path, args: &DemoArgs) -> Result<LocalClusterSpec, CliError> {
     let regions = vec!["eu".to_owned(), "us".to_owned(), "ap".to_owned()];
     let base_port = find_free_base_port(regions.len() * usize::from(NODES_PER_REGION))?;
     let shape = ClusterShape {
@@ -75,11 +75,11 @@ fn demo_cluster_plan(dir: &Path, args: &DemoArgs) -> Result<LocalClusterSpec, Cl
 }
 
 fn report_results(transcript: &Transcript<'_>, output: &Output) -> Result<(), CliError> {
-    let total = transcript.checks().len();
-    let failed = transcript.failed_count();
+    let total = transcript.check_results().len();
+    let failed = transcript.failed_check_count();
     let seconds = transcript.elapsed().as_secs_f64();
     output.print_json(&json!({
-        "checks": transcript.checks(), "failed": failed, "seconds": seconds,
+        "checks": transcript.check_results(), "failed": failed, "seconds": seconds,
     }));
     if failed > 0 {
         return Err(CliError::ChecksFailed(format!("{failed} of {total} checks failed")));

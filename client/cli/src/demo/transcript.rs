@@ -28,14 +28,14 @@ pub(crate) struct CheckResult {
 pub(crate) struct Transcript<'a> {
     output: &'a Output,
     started_at: Instant,
-    current_step: String,
-    checks: Vec<CheckResult>,
+    current_step_title: String,
+    check_results: Vec<CheckResult>,
 }
 
 impl<'a> Transcript<'a> {
     /// Creates an empty transcript for a demo that began at `started_at`.
     pub(crate) fn new(output: &'a Output, started_at: Instant) -> Self {
-        Self { output, started_at, current_step: String::new(), checks: Vec::new() }
+        Self { output, started_at, current_step_title: String::new(), check_results: Vec::new() }
     }
 
     /// Returns the time since the demo started.
@@ -45,7 +45,7 @@ impl<'a> Transcript<'a> {
 
     /// Starts a new step of the demo, and prints its title.
     pub(crate) fn start_step(&mut self, title: &str) {
-        self.current_step = title.to_owned();
+        self.current_step_title = title.to_owned();
         self.output.print_line("");
         self.output.print_line(format!("[{:5.1} s] {title}", self.elapsed().as_secs_f64()));
     }
@@ -56,9 +56,9 @@ impl<'a> Transcript<'a> {
     }
 
     /// Checks that `actual` equals `expected`, and prints and records the result.
-    pub(crate) fn check<T: PartialEq + Display>(&mut self, name: &str, expected: T, actual: T) {
+    pub(crate) fn check_equal<T: PartialEq + Display>(&mut self, name: &str, expected: T, actual: T) {
         let check = CheckResult {
-            scene: self.current_step.clone(),
+            scene: self.current_step_title.clone(),
             name: name.to_owned(),
             passed: expected == actual,
             expected: expected.to_string(),
@@ -66,17 +66,17 @@ impl<'a> Transcript<'a> {
             at_ms: u64::try_from(self.elapsed().as_millis()).unwrap_or(u64::MAX),
         };
         self.output.print_line(format_check(&check));
-        self.checks.push(check);
+        self.check_results.push(check);
     }
 
     /// Returns the results of all checks so far.
-    pub(crate) fn checks(&self) -> &[CheckResult] {
-        &self.checks
+    pub(crate) fn check_results(&self) -> &[CheckResult] {
+        &self.check_results
     }
 
     /// Returns the number of checks that have failed.
-    pub(crate) fn failed_count(&self) -> usize {
-        self.checks.iter().filter(|check| !check.passed).count()
+    pub(crate) fn failed_check_count(&self) -> usize {
+        self.check_results.iter().filter(|check| !check.passed).count()
     }
 }
 
@@ -98,10 +98,10 @@ mod tests {
     fn failed_check_shows_expected_and_actual_values() {
         let output = Output::new(Format::Json);
         let mut transcript = Transcript::new(&output, host::now());
-        transcript.check("equal", 1, 1);
-        transcript.check("different", "a", "b");
-        assert_eq!(transcript.failed_count(), 1);
-        let failed = &transcript.checks()[1];
+        transcript.check_equal("equal", 1, 1);
+        transcript.check_equal("different", "a", "b");
+        assert_eq!(transcript.failed_check_count(), 1);
+        let failed = &transcript.check_results()[1];
         assert!(format_check(failed).contains("expected \"a\", got \"b\""), "{}", format_check(failed));
     }
 }

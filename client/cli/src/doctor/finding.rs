@@ -5,13 +5,13 @@ use sojourn_toolkit::output::Output;
 
 /// The maximum number of items, such as node names, that a problem report lists. It keeps the report short in
 /// a large cluster.
-const LIST_ITEMS_MAX: usize = 8;
+const LISTED_ITEMS_MAX: usize = 8;
 
 /// The machine-readable category of a problem that `sojourn doctor` reports. The variants are ordered from
 /// most to least urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Cause {
+pub(crate) enum ProblemKind {
     RegionUnreachable,
     NetworkPartition,
     NodesUnreachable,
@@ -32,7 +32,7 @@ pub(crate) enum Cause {
 /// A problem that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Finding {
-    pub(crate) cause: Cause,
+    pub(crate) cause: ProblemKind,
     /// The affected nodes or regions, or "the cluster".
     pub(crate) about: String,
     pub(crate) problem: String,
@@ -43,7 +43,7 @@ pub(crate) struct Finding {
 }
 
 impl Finding {
-    pub(super) fn new(cause: Cause, about: impl Into<String>, problem: impl Into<String>) -> Self {
+    pub(super) fn new(cause: ProblemKind, about: impl Into<String>, problem: impl Into<String>) -> Self {
         Self {
             cause,
             about: about.into(),
@@ -62,12 +62,12 @@ impl Finding {
     }
 
     /// Returns a one-line summary: the affected nodes or regions, followed by the problem.
-    pub(crate) fn headline(&self) -> String {
+    pub(crate) fn summary_line(&self) -> String {
         format!("{}: {}", self.about, self.problem)
     }
 
     pub(super) fn print(&self, output: &Output) {
-        output.print_line(format!("✗ {}", self.headline()));
+        output.print_line(format!("✗ {}", self.summary_line()));
         for (label, text) in [("Effect", &self.effect), ("Remedy", &self.remedy)] {
             if !text.is_empty() {
                 output.print_line(format!("  {label}: {text}"));
@@ -77,10 +77,10 @@ impl Finding {
 }
 
 /// Joins items with commas. After `LISTED_ITEMS_MAX` items, summarizes the rest as "and N more".
-pub(super) fn format_list(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+pub(super) fn format_truncated_list(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let mut items = items.into_iter();
     let listed: Vec<String> =
-        items.by_ref().take(LIST_ITEMS_MAX).map(|item| item.as_ref().to_owned()).collect();
+        items.by_ref().take(LISTED_ITEMS_MAX).map(|item| item.as_ref().to_owned()).collect();
     match items.count() {
         0 => listed.join(", "),
         more => format!("{} and {more} more", listed.join(", ")),

@@ -8,13 +8,13 @@ mod nodes;
 
 use std::time::Duration;
 
-use sojourn_toolkit::cluster::{ClusterLocation, NodeView, compare_digests, fetch_member_views};
+use sojourn_toolkit::cluster::{ClusterLocation, NodeStatusView, compare_digests, fetch_member_views};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
 
-use self::connectivity::Connectivity;
-pub(crate) use self::finding::{Cause, Finding};
+use self::connectivity::ClusterConnectivity;
+pub(crate) use self::finding::{Finding, ProblemKind};
 
 /// How long a node may take to respond to a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,13 +27,16 @@ const DIGEST_RECHECK_DELAY: Duration = Duration::from_secs(2);
 /// problem.
 pub(crate) async fn run(target: &ClusterLocation, output: &Output) -> Result<(), CliError> {
     let views = fetch_member_views(target, STATUS_TIMEOUT, true).await?;
-    let mut findings = diagnose(&views, host::unix_ms());
+    let mut findings = diagnose_cluster(&views, host::now_unix_ms());
     // Replicas are expected to differ during a network partition or catch-up, so do not report that as a
     // separate problem.
     let explains_divergence = |finding: &Finding| {
         matches!(
             finding.cause,
-            Cause::NetworkPartition | Cause::LinksDown | Cause::NotReady | Cause::ReplicationLag
+            ProblemKind::NetworkPartition
+                | ProblemKind::LinksDown
+                | ProblemKind::NotReady
+                | ProblemKind::ReplicationLag
         )
     };
     if !findings.iter().any(explains_divergence) && !compare_digests(&views).divergent_partitions.is_empty() {
@@ -58,9 +61,9 @@ pub(crate) async fn run(target: &ClusterLocation, output: &Output) -> Result<(),
 }
 
 /// Returns the problems that the nodes' statuses reveal, most urgent first.
-pub(crate) fn diagnose(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
-    let mut findings = network::findings(&Connectivity::from_views(views));
-    findings.extend(nodes::findings(views, now_ms));
+pub(crate) fn diagnose_cluster(views: &[NodeStatusView], now_ms: u64) -> Vec<Finding> {
+    let mut findings = network::find_network_problems(&ClusterConnectivity::from_node_views(views));
+    findings.extend(nodes::find_node_problems(views, now_ms));
     findings.sort_by_key(|finding| finding.cause);
     findings
 }
@@ -68,8 +71,8 @@ pub(crate) fn diagnose(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
 /// Reports partitions whose replicas have different digests (content hashes) in both `before` and `after`.
 /// Ignores a partition whose digests changed in between, because the replicas of a busy partition always
 /// differ briefly.
-fn find_lasting_divergence(before: &[NodeView], after: &[NodeView]) -> Option<Finding> {
-    let digests = |views: &[NodeView], partition: u32| -> Vec<_> {
+fn find_lasting_divergence(before: &[NodeStatusView], after: &[NodeStatusView]) -> Option<Finding> {
+    let digests = |views: &[NodeStatusView], partition: u32| -> Vec<_> {
         let all_digests = views.iter().flat_map(|view| view.status.iter().flat_map(|status| &status.digests));
         all_digests
             .filter(|digest| digest.partition == partition)
@@ -79,14 +82,14 @@ fn find_lasting_divergence(before: &[NodeView], after: &[NodeView]) -> Option<Fi
     let mut differing = compare_digests(after).divergent_partitions;
     differing.retain(|partition, _| digests(before, *partition) == digests(after, *partition));
     let (partition, replica_groups) = differing.first_key_value()?;
-    let replica_groups: Vec<String> = replica_groups.iter().map(finding::format_list).collect();
+    let replica_groups: Vec<String> = replica_groups.iter().map(finding::format_truncated_list).collect();
     let problem = format!(
         "the replicas of {} partitions differ (partition {partition}: {})",
         differing.len(),
         replica_groups.join(" ≠ ")
     );
     Some(
-        Finding::new(Cause::ReplicasDiffer, "the cluster", problem)
+        Finding::new(ProblemKind::ReplicasDiffer, "the cluster", problem)
             .with_effect("Reads of these partitions may return different results at different nodes.")
             .with_remedy(
                 "Anti-entropy should repair this. If it persists, list the partitions with `sojourn status --digests` \

@@ -4,74 +4,92 @@
 use std::collections::BTreeMap;
 
 use sojourn_client::cluster_types::GetStatusResponse;
-use sojourn_toolkit::cluster::NodeView;
-use sojourn_toolkit::output::human_bytes;
+use sojourn_toolkit::cluster::NodeStatusView;
+use sojourn_toolkit::output::format_byte_size;
 
-use super::finding::{Cause, Finding, format_list};
-use crate::time_format::human_duration;
+use super::finding::{Finding, ProblemKind, format_truncated_list};
+use crate::time_format::format_duration_ms;
 
 /// The offset from its peers' clocks, in milliseconds, above which a node's clock is reported as a problem.
 /// It is well below the offset at which a node stops serving.
-const CLOCK_OFFSET_WARNING_MS: u64 = 100;
+const CLOCK_OFFSET_WARNING_THRESHOLD_MS: u64 = 100;
 
 /// A certificate is reported as a problem if it expires within this many milliseconds (30 days).
-const CERTIFICATE_EXPIRY_WARNING_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
+const CERTIFICATE_EXPIRY_WARNING_THRESHOLD_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 
 /// The free disk space, in bytes, below which a node is reported as low on space. The replication log and the
 /// database can grow by about this much before any space is reclaimed.
 const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// The replication lag to a connected peer, in milliseconds, above which a node is reported as lagging.
-const LAG_WARNING_MS: u64 = 5_000;
+const REPLICATION_LAG_WARNING_THRESHOLD_MS: u64 = 5_000;
 
-pub(super) fn findings(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
+pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (reason, nodes) in group_nodes_by(views, |status| status.not_ready_reasons.clone()) {
+    for (reason, nodes) in group_nodes_by_status_text(views, |status| status.not_ready_reasons.clone()) {
         findings.push(
-            Finding::new(Cause::NotReady, format_list(nodes), format!("not ready: {reason}"))
+            Finding::new(ProblemKind::NotReady, format_truncated_list(nodes), format!("not ready: {reason}"))
                 .with_effect("Clients use the other nodes of the region, if there are any.")
                 .with_remedy("If this persists, check the node's log."),
         );
     }
     findings.extend(
-        combined_finding(views, Cause::ReplicationLag, "replication is lagging", excessive_lag).map(
-            |finding| {
-                finding
-                    .with_effect("Writes and logouts reach other replicas late.")
-                    .with_remedy("Check the load with `sojourn top`, and the bandwidth between regions.")
-            },
-        ),
+        finding_for_affected_nodes(
+            views,
+            ProblemKind::ReplicationLag,
+            "replication is lagging",
+            describe_excessive_lag,
+        )
+        .map(|finding| {
+            finding
+                .with_effect("Writes and logouts reach other replicas late.")
+                .with_remedy("Check the load with `sojourn top`, and the bandwidth between regions.")
+        }),
     );
     findings.extend(
-        combined_finding(views, Cause::ClockOffset, "the clock is off", excessive_clock_offset).map(
-            |finding| {
-                finding
-                    .with_effect("None yet. By default, a node stops serving at an offset of 500 ms.")
-                    .with_remedy("Check time synchronization, for example with `chronyc tracking`.")
-            },
-        ),
+        finding_for_affected_nodes(
+            views,
+            ProblemKind::ClockOffset,
+            "the clock is off",
+            describe_excessive_clock_offset,
+        )
+        .map(|finding| {
+            finding
+                .with_effect("None yet. By default, a node stops serving at an offset of 500 ms.")
+                .with_remedy("Check time synchronization, for example with `chronyc tracking`.")
+        }),
     );
-    findings.extend(combined_finding(views, Cause::DiskSpace, "disk space is low", low_disk_space).map(
-        |finding| {
+    findings.extend(
+        finding_for_affected_nodes(
+            views,
+            ProblemKind::DiskSpace,
+            "disk space is low",
+            describe_low_disk_space,
+        )
+        .map(|finding| {
             finding
                 .with_effect("Compactions may fail, and a node with a full disk rejects writes.")
                 .with_remedy("Free space or enlarge the disk.")
-        },
-    ));
-    let expiry = |status: &GetStatusResponse| imminent_certificate_expiry(status, now_ms);
-    findings.extend(
-        combined_finding(views, Cause::CertificateExpiry, "the certificate expires soon", expiry).map(
-            |finding| {
-                finding
-                    .with_effect("Once it has expired, clients and other nodes cannot connect.")
-                    .with_remedy("Install a renewed certificate.")
-            },
-        ),
+        }),
     );
-    for (warning, nodes) in group_nodes_by(views, |status| status.warnings.clone()) {
+    let expiry = |status: &GetStatusResponse| describe_imminent_certificate_expiry(status, now_ms);
+    findings.extend(
+        finding_for_affected_nodes(
+            views,
+            ProblemKind::CertificateExpiry,
+            "the certificate expires soon",
+            expiry,
+        )
+        .map(|finding| {
+            finding
+                .with_effect("Once it has expired, clients and other nodes cannot connect.")
+                .with_remedy("Install a renewed certificate.")
+        }),
+    );
+    for (warning, nodes) in group_nodes_by_status_text(views, |status| status.warnings.clone()) {
         // Certificates have their own finding above.
         if !warning.contains("certificate expires") {
-            findings.push(Finding::new(Cause::NodeWarning, format_list(nodes), warning));
+            findings.push(Finding::new(ProblemKind::NodeWarning, format_truncated_list(nodes), warning));
         }
     }
     findings.extend(find_mixed_versions(views));
@@ -80,13 +98,13 @@ pub(super) fn findings(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
 
 /// Maps each string that `extract_texts` finds in a node's status, such as a warning, to the names of the
 /// nodes that report it.
-fn group_nodes_by(
-    views: &[NodeView],
-    texts: impl Fn(&GetStatusResponse) -> Vec<String>,
+fn group_nodes_by_status_text(
+    views: &[NodeStatusView],
+    extract_texts: impl Fn(&GetStatusResponse) -> Vec<String>,
 ) -> BTreeMap<String, Vec<&str>> {
     let mut groups: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for view in views {
-        for text in view.status.iter().flat_map(&texts) {
+        for text in view.status.iter().flat_map(&extract_texts) {
             groups.entry(text).or_default().push(&view.node.name);
         }
     }
@@ -95,52 +113,65 @@ fn group_nodes_by(
 
 /// Reports one problem for all affected nodes, or returns `None` if no node is affected. For an affected
 /// node, `describe_value` returns the offending value as text, such as its clock offset.
-fn combined_finding(
-    views: &[NodeView],
-    cause: Cause,
+fn finding_for_affected_nodes(
+    views: &[NodeStatusView],
+    cause: ProblemKind,
     problem: &str,
-    measure: impl Fn(&GetStatusResponse) -> Option<String>,
+    describe_value: impl Fn(&GetStatusResponse) -> Option<String>,
 ) -> Option<Finding> {
-    let measure_node = |view: &NodeView| Some((view.node.name.clone(), measure(view.status.as_ref().ok()?)?));
+    let measure_node =
+        |view: &NodeStatusView| Some((view.node.name.clone(), describe_value(view.status.as_ref().ok()?)?));
     let (nodes, values): (Vec<String>, Vec<String>) = views.iter().filter_map(measure_node).unzip();
-    (!nodes.is_empty())
-        .then(|| Finding::new(cause, format_list(&nodes), format!("{problem} ({})", format_list(values))))
+    (!nodes.is_empty()).then(|| {
+        Finding::new(
+            cause,
+            format_truncated_list(&nodes),
+            format!("{problem} ({})", format_truncated_list(values)),
+        )
+    })
 }
 
 /// Returns a node's highest replication lag as text, if it exceeds `REPLICATION_LAG_WARNING_THRESHOLD_MS`.
 /// Ignores disconnected peers, because an outage or network partition is reported separately.
-fn excessive_lag(status: &GetStatusResponse) -> Option<String> {
+fn describe_excessive_lag(status: &GetStatusResponse) -> Option<String> {
     let lag_ms = status.peers.iter().filter(|peer| peer.connected).map(|peer| peer.lag_ms).max()?;
-    (lag_ms > LAG_WARNING_MS).then(|| human_duration(lag_ms))
+    (lag_ms > REPLICATION_LAG_WARNING_THRESHOLD_MS).then(|| format_duration_ms(lag_ms))
 }
 
-fn excessive_clock_offset(status: &GetStatusResponse) -> Option<String> {
+fn describe_excessive_clock_offset(status: &GetStatusResponse) -> Option<String> {
     let offset_ms = status.clock_offset_ms.unsigned_abs();
-    (offset_ms > CLOCK_OFFSET_WARNING_MS).then(|| human_duration(offset_ms))
+    (offset_ms > CLOCK_OFFSET_WARNING_THRESHOLD_MS).then(|| format_duration_ms(offset_ms))
 }
 
 /// Returns a node's free disk space as text, if it is too low. The free space must at least equal the data
 /// size, because a compaction copies the data before it frees the old copy.
-fn low_disk_space(status: &GetStatusResponse) -> Option<String> {
+fn describe_low_disk_space(status: &GetStatusResponse) -> Option<String> {
     let free_bytes = status.disk_free_bytes?;
     (free_bytes < status.disk_bytes.max(DISK_FREE_BYTES_MIN))
-        .then(|| format!("{} free", human_bytes(free_bytes)))
+        .then(|| format!("{} free", format_byte_size(free_bytes)))
 }
 
-fn imminent_certificate_expiry(status: &GetStatusResponse, now_ms: u64) -> Option<String> {
+fn describe_imminent_certificate_expiry(status: &GetStatusResponse, now_ms: u64) -> Option<String> {
     // Older releases report 0.
     let expires_at_ms = Some(status.certificate_expires_at_ms).filter(|at_ms| *at_ms > 0)?;
     let remaining_ms = expires_at_ms.saturating_sub(now_ms);
-    (remaining_ms < CERTIFICATE_EXPIRY_WARNING_MS).then(|| format!("in {}", human_duration(remaining_ms)))
+    (remaining_ms < CERTIFICATE_EXPIRY_WARNING_THRESHOLD_MS)
+        .then(|| format!("in {}", format_duration_ms(remaining_ms)))
 }
 
-fn find_mixed_versions(views: &[NodeView]) -> Option<Finding> {
-    let by_version = group_nodes_by(views, |status| vec![status.version.clone()]);
-    let versions: Vec<String> =
-        by_version.iter().map(|(version, nodes)| format!("{version} ({})", format_list(nodes))).collect();
+fn find_mixed_versions(views: &[NodeStatusView]) -> Option<Finding> {
+    let by_version = group_nodes_by_status_text(views, |status| vec![status.version.clone()]);
+    let versions: Vec<String> = by_version
+        .iter()
+        .map(|(version, nodes)| format!("{version} ({})", format_truncated_list(nodes)))
+        .collect();
     (versions.len() > 1).then(|| {
-        Finding::new(Cause::MixedVersions, "the cluster", format!("mixed versions: {}", versions.join("; ")))
-            .with_effect("New features may not work until all nodes are upgraded.")
-            .with_remedy("Finish the rolling upgrade.")
+        Finding::new(
+            ProblemKind::MixedVersions,
+            "the cluster",
+            format!("mixed versions: {}", versions.join("; ")),
+        )
+        .with_effect("New features may not work until all nodes are upgraded.")
+        .with_remedy("Finish the rolling upgrade.")
     })
 }

@@ -9,7 +9,7 @@ const VOTERS: [&str; 5] = ["ap-1", "eu-1", "eu-2", "us-1", "us-2"];
 
 /// Builds the statuses of a nine-node cluster. Nodes whose names start with a prefix in `down` are stopped.
 /// Each pair of prefixes in `cut_links` disconnects the matching nodes from each other.
-fn cluster_views(down: &[&str], cut_links: &[(&str, &str)]) -> Vec<NodeView> {
+fn cluster_views(down: &[&str], cut_links: &[(&str, &str)]) -> Vec<NodeStatusView> {
     let is_down = |name: &str| down.iter().any(|prefix| name.starts_with(prefix));
     let is_cut =
         |one: &str, other: &str| cut_links.iter().any(|(a, b)| one.starts_with(a) && other.starts_with(b));
@@ -27,7 +27,7 @@ fn cluster_views(down: &[&str], cut_links: &[(&str, &str)]) -> Vec<NodeView> {
             peers: peers.collect(),
             ..Default::default()
         };
-        NodeView {
+        NodeStatusView {
             node: NodeEntry { name: name.into(), region: name[..2].into(), address: String::new() },
             is_voter: VOTERS.contains(&name),
             status: if is_down(name) { Err("refused".into()) } else { Ok(status) },
@@ -36,12 +36,12 @@ fn cluster_views(down: &[&str], cut_links: &[(&str, &str)]) -> Vec<NodeView> {
     NODES.map(view).into()
 }
 
-fn headlines(views: &[NodeView]) -> Vec<String> {
-    diagnose(views, 0).iter().map(Finding::headline).collect()
+fn headlines(views: &[NodeStatusView]) -> Vec<String> {
+    diagnose_cluster(views, 0).iter().map(Finding::summary_line).collect()
 }
 
-fn causes(views: &[NodeView]) -> Vec<Cause> {
-    diagnose(views, 0).iter().map(|finding| finding.cause).collect()
+fn causes(views: &[NodeStatusView]) -> Vec<ProblemKind> {
+    diagnose_cluster(views, 0).iter().map(|finding| finding.cause).collect()
 }
 
 #[test]
@@ -54,9 +54,9 @@ fn network_partition_produces_one_finding() {
     let isolated = cluster_views(&[], &[("eu", "us"), ("eu", "ap")]);
     assert_eq!(headlines(&isolated), ["the cluster: network partition between regions [ap, us] and [eu]"]);
 
-    let relayed = diagnose(&cluster_views(&[], &[("eu", "us")]), 0);
+    let relayed = diagnose_cluster(&cluster_views(&[], &[("eu", "us")]), 0);
     assert_eq!(relayed.len(), 1);
-    assert!(relayed[0].headline().starts_with("regions eu and us: partial network partition"));
+    assert!(relayed[0].summary_line().starts_with("regions eu and us: partial network partition"));
     assert!(relayed[0].effect.contains("relayed through ap"));
 
     let one_link = cluster_views(&[], &[("eu-1", "eu-3")]);
@@ -65,7 +65,7 @@ fn network_partition_produces_one_finding() {
 
 #[test]
 fn stopped_nodes_are_not_reported_as_network_partition() {
-    assert_eq!(causes(&cluster_views(&["eu"], &[])), [Cause::RegionUnreachable]);
+    assert_eq!(causes(&cluster_views(&["eu"], &[])), [ProblemKind::RegionUnreachable]);
     assert_eq!(
         headlines(&cluster_views(&["eu-1", "eu-3"], &[])),
         ["eu-1, eu-3: 2 of 3 nodes in region eu unreachable (eu-1: refused)"]
@@ -78,7 +78,7 @@ fn region_unreachable_only_from_cli_is_not_reported_down() {
     for view in views.iter_mut().filter(|view| view.node.region != "ap") {
         view.status = Err("timed out".into());
     }
-    assert_eq!(causes(&views), [Cause::StatusUnavailable]);
+    assert_eq!(causes(&views), [ProblemKind::StatusUnavailable]);
 }
 
 #[test]
@@ -89,11 +89,11 @@ fn detects_lost_majority_despite_stale_leader() {
     assert_eq!(lost.last().unwrap(), expected);
 
     let split = cluster_views(&[], &[("eu", "us"), ("eu", "ap"), ("ap", "us")]);
-    assert_eq!(causes(&split), [Cause::NetworkPartition, Cause::NoRaftMajority]);
+    assert_eq!(causes(&split), [ProblemKind::NetworkPartition, ProblemKind::NoRaftMajority]);
 
     let mut electing = cluster_views(&[], &[]);
     electing.iter_mut().for_each(|view| view.status.as_mut().unwrap().raft_leader = 0);
-    assert_eq!(causes(&electing), [Cause::NoRaftLeader]);
+    assert_eq!(causes(&electing), [ProblemKind::NoRaftLeader]);
 }
 
 #[test]

@@ -10,15 +10,15 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use super::error::ExportFileError;
 use super::key::ExportKey;
 
-const ENCRYPTION_KEY_CONTEXT: &[u8] = b"sojourn 2026-11 export file seal v1";
-const KEY_CHECK_CONTEXT: &[u8] = b"sojourn 2026-11 export file key check v1";
+const ENCRYPTION_KEY_DERIVATION_CONTEXT: &[u8] = b"sojourn 2026-11 export file seal v1";
+const KEY_CHECK_DERIVATION_CONTEXT: &[u8] = b"sojourn 2026-11 export file key check v1";
 
 /// The size of the authentication tag that encryption appends to each chunk.
-pub(super) const TAG_BYTES: usize = 16;
+pub(super) const AUTH_TAG_BYTES: usize = 16;
 
 /// Encrypts or decrypts the chunks of one export file, in order.
 pub(super) struct ChunkCipher {
-    key: LessSafeKey,
+    file_encryption_key: LessSafeKey,
     header_hash: [u8; 32],
     next_chunk_index: u32,
 }
@@ -27,7 +27,7 @@ pub(super) struct ChunkCipher {
 /// from a corrupt file, and does not reveal the key.
 pub(super) fn key_check_value(key: &ExportKey, salt: &[u8]) -> [u8; 16] {
     let mut half = [0; 16];
-    half.copy_from_slice(&derive_subkey(key, KEY_CHECK_CONTEXT, salt)[..16]);
+    half.copy_from_slice(&derive_subkey(key, KEY_CHECK_DERIVATION_CONTEXT, salt)[..16]);
     half
 }
 
@@ -38,18 +38,27 @@ fn derive_subkey(key: &ExportKey, context: &[u8], salt: &[u8]) -> [u8; 32] {
 }
 
 impl ChunkCipher {
-    pub(super) fn new(key: &ExportKey, salt: &[u8], header: &[u8]) -> Result<Self, ExportFileError> {
-        let key = UnboundKey::new(&AES_256_GCM, &derive_subkey(key, ENCRYPTION_KEY_CONTEXT, salt));
-        let key = LessSafeKey::new(key.map_err(|_| ExportFileError::WrongKey)?);
-        Ok(Self { key, header_hash: blake3::hash(header).into(), next_chunk_index: 0 })
+    pub(super) fn new(
+        file_encryption_key: &ExportKey,
+        salt: &[u8],
+        header: &[u8],
+    ) -> Result<Self, ExportFileError> {
+        let file_encryption_key = UnboundKey::new(
+            &AES_256_GCM,
+            &derive_subkey(file_encryption_key, ENCRYPTION_KEY_DERIVATION_CONTEXT, salt),
+        );
+        let file_encryption_key =
+            LessSafeKey::new(file_encryption_key.map_err(|_| ExportFileError::WrongKey)?);
+        Ok(Self { file_encryption_key, header_hash: blake3::hash(header).into(), next_chunk_index: 0 })
     }
 
     /// Encrypts the next chunk, and appends its authentication tag.
     pub(super) fn encrypt(&mut self, mut chunk: Vec<u8>, is_last: bool) -> Result<Vec<u8>, ExportFileError> {
-        let nonce = self.nonce(is_last);
-        let result = self.key.seal_in_place_append_tag(nonce, Aad::from(self.header_hash), &mut chunk);
+        let nonce = self.next_chunk_nonce(is_last);
+        let result =
+            self.file_encryption_key.seal_in_place_append_tag(nonce, Aad::from(self.header_hash), &mut chunk);
         result.map_err(|_| ExportFileError::Corrupt)?;
-        self.advance()?;
+        self.increment_chunk_index()?;
         Ok(chunk)
     }
 
@@ -59,27 +68,34 @@ impl ChunkCipher {
         // truncated after it. Try this on a copy, because a failed decryption clobbers the buffer.
         let is_truncated = is_last && {
             let mut copy = buffer.clone();
-            self.key.open_in_place(self.nonce(false), Aad::from(self.header_hash), &mut copy).is_ok()
+            self.file_encryption_key
+                .open_in_place(self.next_chunk_nonce(false), Aad::from(self.header_hash), &mut copy)
+                .is_ok()
         };
-        let plaintext = self.key.open_in_place(self.nonce(is_last), Aad::from(self.header_hash), &mut buffer);
+        let plaintext = self.file_encryption_key.open_in_place(
+            self.next_chunk_nonce(is_last),
+            Aad::from(self.header_hash),
+            &mut buffer,
+        );
         let Ok(plaintext) = plaintext else {
             return Err(if is_truncated { ExportFileError::Truncated } else { ExportFileError::Corrupt });
         };
         let length = plaintext.len();
         buffer.truncate(length);
-        self.advance()?;
+        self.increment_chunk_index()?;
         Ok(buffer)
     }
 
-    fn nonce(&self, is_last: bool) -> Nonce {
+    fn next_chunk_nonce(&self, is_last: bool) -> Nonce {
         let mut nonce = [0; NONCE_LEN];
         nonce[NONCE_LEN - 5..NONCE_LEN - 1].copy_from_slice(&self.next_chunk_index.to_be_bytes());
         nonce[NONCE_LEN - 1] = u8::from(is_last);
         Nonce::assume_unique_for_key(nonce)
     }
 
-    fn advance(&mut self) -> Result<(), ExportFileError> {
-        let too_long = ExportFileError::TooLong { limit: u32::MAX as usize, actual: usize::MAX };
+    fn increment_chunk_index(&mut self) -> Result<(), ExportFileError> {
+        let too_long =
+            ExportFileError::SizeLimitExceeded { limit_bytes: u32::MAX as usize, actual_bytes: usize::MAX };
         // The index must not wrap around, because that would reuse a nonce.
         self.next_chunk_index = self.next_chunk_index.checked_add(1).ok_or(too_long)?;
         Ok(())

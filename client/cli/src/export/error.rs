@@ -15,12 +15,14 @@ pub(crate) enum ExportFileError {
     #[error("not a Sojourn export file")]
     NotAnExport,
     /// The file uses a format version that this release cannot read.
-    #[error("unsupported export format version {found}; this release reads version {expected}")]
+    #[error(
+        "unsupported export format version {file_version}; this release reads version {supported_version}"
+    )]
     UnsupportedVersion {
         /// The format version of the file.
-        found: u16,
+        file_version: u16,
         /// The format version that this release reads.
-        expected: u16,
+        supported_version: u16,
     },
     /// The file was encrypted with a different key.
     #[error("the file was encrypted with another key file")]
@@ -32,12 +34,12 @@ pub(crate) enum ExportFileError {
     #[error("the file is corrupt or was modified")]
     Corrupt,
     /// The header or a chunk exceeds its size limit.
-    #[error("the file has a {actual}-byte chunk, which exceeds the limit of {limit} bytes")]
-    TooLong {
+    #[error("the file has a {actual_bytes}-byte chunk, which exceeds the limit of {limit_bytes} bytes")]
+    SizeLimitExceeded {
         /// The maximum allowed size of the header or chunk, in bytes.
-        limit: usize,
+        limit_bytes: usize,
         /// The size of the header or chunk, in bytes.
-        actual: usize,
+        actual_bytes: usize,
     },
     /// The key file does not contain exactly 64 hexadecimal digits.
     #[error("a key file must contain exactly 64 hexadecimal digits (32 bytes)")]
@@ -45,9 +47,9 @@ pub(crate) enum ExportFileError {
 }
 
 /// Converts an export file error to a `CliError`, prefixed with `description` and the file's path.
-pub(crate) fn export_file_error(description: &str, path: &Path, error: ExportFileError) -> CliError {
+pub(crate) fn export_to_cli_error(description: &str, path: &Path, error: ExportFileError) -> CliError {
     match error {
-        ExportFileError::Io(error) => CliError::file_io(description, path, error),
-        error => CliError::Failed(format!("{description} {}: {error}", path.display())),
+        ExportFileError::Io(error) => CliError::from_file_error(description, path, error),
+        error => CliError::Other(format!("{description} {}: {error}", path.display())),
     }
 }

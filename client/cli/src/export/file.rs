@@ -10,9 +10,9 @@ use std::io::{Read, Write};
 use prost::Message;
 use sojourn_client::export_types::{ExportChunk, FileHeader};
 
-use super::cipher::{ChunkCipher, TAG_BYTES, key_check_value};
+use super::cipher::{AUTH_TAG_BYTES, ChunkCipher, key_check_value};
 use super::error::ExportFileError;
-use super::key::{ExportKey, random_32_bytes};
+use super::key::{ExportKey, generate_32_random_bytes};
 
 const MAGIC: &[u8; 14] = b"SOJOURN-EXPORT";
 const FORMAT_VERSION: u16 = 1;
@@ -26,14 +26,18 @@ const CHUNK_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Writes an export file, one chunk at a time.
 pub(crate) struct ExportWriter<W> {
-    out: W,
+    writer: W,
     cipher: ChunkCipher,
 }
 
 impl<W: Write> ExportWriter<W> {
     /// Starts an export file by writing its header. Fills in the `salt` and `key_check` fields of `header`.
-    pub(crate) fn new(mut out: W, key: &ExportKey, mut header: FileHeader) -> Result<Self, ExportFileError> {
-        let salt = random_32_bytes();
+    pub(crate) fn new(
+        mut writer: W,
+        key: &ExportKey,
+        mut header: FileHeader,
+    ) -> Result<Self, ExportFileError> {
+        let salt = generate_32_random_bytes();
         header.salt = bytes::Bytes::copy_from_slice(&salt);
         header.key_check = bytes::Bytes::copy_from_slice(&key_check_value(key, &salt));
         let encoded = header.encode_to_vec();
@@ -41,26 +45,26 @@ impl<W: Write> ExportWriter<W> {
         head.extend(FORMAT_VERSION.to_be_bytes());
         head.extend(encode_length_prefix(encoded.len(), HEADER_BYTES_MAX)?);
         head.extend(encoded);
-        out.write_all(&head)?;
-        Ok(Self { out, cipher: ChunkCipher::new(key, &salt, &head)? })
+        writer.write_all(&head)?;
+        Ok(Self { writer, cipher: ChunkCipher::new(key, &salt, &head)? })
     }
 
     /// Encrypts a chunk and appends it to the file.
-    pub(crate) fn write(&mut self, chunk: &ExportChunk) -> Result<(), ExportFileError> {
-        self.write_encrypted(chunk.encode_to_vec(), false)
+    pub(crate) fn write_chunk(&mut self, chunk: &ExportChunk) -> Result<(), ExportFileError> {
+        self.encrypt_and_write_chunk(chunk.encode_to_vec(), false)
     }
 
     /// Writes the empty final chunk that marks the file as complete, and returns the flushed writer.
     pub(crate) fn finish(mut self) -> Result<W, ExportFileError> {
-        self.write_encrypted(Vec::new(), true)?;
-        self.out.flush()?;
-        Ok(self.out)
+        self.encrypt_and_write_chunk(Vec::new(), true)?;
+        self.writer.flush()?;
+        Ok(self.writer)
     }
 
-    fn write_encrypted(&mut self, chunk: Vec<u8>, is_last: bool) -> Result<(), ExportFileError> {
+    fn encrypt_and_write_chunk(&mut self, chunk: Vec<u8>, is_last: bool) -> Result<(), ExportFileError> {
         let ciphertext = self.cipher.encrypt(chunk, is_last)?;
-        self.out.write_all(&encode_length_prefix(ciphertext.len(), CHUNK_BYTES_MAX)?)?;
-        Ok(self.out.write_all(&ciphertext)?)
+        self.writer.write_all(&encode_length_prefix(ciphertext.len(), CHUNK_BYTES_MAX)?)?;
+        Ok(self.writer.write_all(&ciphertext)?)
     }
 }
 
@@ -78,7 +82,7 @@ impl<R: Read> ExportReader<R> {
     /// encrypted with `key`.
     pub(crate) fn new(mut input: R, key: &ExportKey) -> Result<Self, ExportFileError> {
         let mut head = vec![0; MAGIC.len() + 2];
-        input.read_exact(&mut head).map_err(|error| map_eof_to_not_an_export(error.into()))?;
+        input.read_exact(&mut head).map_err(|error| treat_eof_as_wrong_file_type(error.into()))?;
         let (magic, version) = head.split_at(MAGIC.len());
         if magic != MAGIC {
             return Err(ExportFileError::NotAnExport);
@@ -86,12 +90,12 @@ impl<R: Read> ExportReader<R> {
         let file_version = version.iter().fold(0, |number, byte| number << 8 | u16::from(*byte));
         if file_version != FORMAT_VERSION {
             return Err(ExportFileError::UnsupportedVersion {
-                found: file_version,
-                expected: FORMAT_VERSION,
+                file_version,
+                supported_version: FORMAT_VERSION,
             });
         }
         let bytes = read_length_prefix(&mut input, HEADER_BYTES_MAX)?.ok_or(ExportFileError::Truncated)?;
-        let encoded = read_bytes(&mut input, bytes)?;
+        let encoded = read_exact_bytes(&mut input, bytes)?;
         // Rebuild the exact bytes that the writer hashed, because every chunk authenticates them.
         head.extend(encode_length_prefix(bytes, HEADER_BYTES_MAX)?);
         head.extend(&encoded);
@@ -108,10 +112,10 @@ impl<R: Read> ExportReader<R> {
     /// that the file is not truncated.
     pub(crate) fn next_chunk(&mut self) -> Result<Option<ExportChunk>, ExportFileError> {
         let bytes = self.next_chunk_len.ok_or(ExportFileError::Truncated)?;
-        if bytes < TAG_BYTES {
+        if bytes < AUTH_TAG_BYTES {
             return Err(ExportFileError::Corrupt);
         }
-        let ciphertext = read_bytes(&mut self.input, bytes)?;
+        let ciphertext = read_exact_bytes(&mut self.input, bytes)?;
         // Read ahead, because the nonce depends on whether this chunk is the last one.
         self.next_chunk_len = read_length_prefix(&mut self.input, CHUNK_BYTES_MAX)?;
         let is_last = self.next_chunk_len.is_none();
@@ -123,26 +127,32 @@ impl<R: Read> ExportReader<R> {
     }
 }
 
-fn encode_length_prefix(bytes: usize, limit: usize) -> Result<[u8; 4], ExportFileError> {
-    let length = u32::try_from(bytes).ok().filter(|_| bytes <= limit);
-    length.map(u32::to_be_bytes).ok_or(ExportFileError::TooLong { limit, actual: bytes })
+fn encode_length_prefix(bytes: usize, limit_bytes: usize) -> Result<[u8; 4], ExportFileError> {
+    let length = u32::try_from(bytes).ok().filter(|_| bytes <= limit_bytes);
+    length
+        .map(u32::to_be_bytes)
+        .ok_or(ExportFileError::SizeLimitExceeded { limit_bytes, actual_bytes: bytes })
 }
 
 /// Reads a 4-byte length prefix and checks it against `limit`. Returns `None` at the end of the file.
-fn read_length_prefix(input: &mut impl Read, limit: usize) -> Result<Option<usize>, ExportFileError> {
+fn read_length_prefix(input: &mut impl Read, limit_bytes: usize) -> Result<Option<usize>, ExportFileError> {
     let mut bytes = Vec::with_capacity(4);
     input.by_ref().take(4).read_to_end(&mut bytes)?;
     match <[u8; 4]>::try_from(bytes) {
         Ok(length) => {
-            let actual = u32::from_be_bytes(length) as usize;
-            if actual > limit { Err(ExportFileError::TooLong { limit, actual }) } else { Ok(Some(actual)) }
+            let actual_bytes = u32::from_be_bytes(length) as usize;
+            if actual_bytes > limit_bytes {
+                Err(ExportFileError::SizeLimitExceeded { limit_bytes, actual_bytes })
+            } else {
+                Ok(Some(actual_bytes))
+            }
         }
         Err(partial) if partial.is_empty() => Ok(None),
         Err(_) => Err(ExportFileError::Truncated),
     }
 }
 
-fn read_bytes(input: &mut impl Read, bytes: usize) -> Result<Vec<u8>, ExportFileError> {
+fn read_exact_bytes(input: &mut impl Read, bytes: usize) -> Result<Vec<u8>, ExportFileError> {
     let mut read = vec![0; bytes];
     input.read_exact(&mut read).map_err(|error| match error.kind() {
         std::io::ErrorKind::UnexpectedEof => ExportFileError::Truncated,
@@ -151,7 +161,7 @@ fn read_bytes(input: &mut impl Read, bytes: usize) -> Result<Vec<u8>, ExportFile
     Ok(read)
 }
 
-fn map_eof_to_not_an_export(error: ExportFileError) -> ExportFileError {
+fn treat_eof_as_wrong_file_type(error: ExportFileError) -> ExportFileError {
     match error {
         ExportFileError::Io(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
             ExportFileError::NotAnExport

@@ -9,38 +9,38 @@ use sojourn_client::Client;
 use sojourn_client::export_types::{ExportChunk, ExportedRecord, FileHeader, ImportResponse};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::error::export_file_error;
+use super::error::export_to_cli_error;
 use super::file::ExportReader;
 use super::key::ExportKey;
 use super::write::RecordCounts;
 
 /// The warning that every import prints: a session that was logged out after the export can become valid
 /// again.
-pub(crate) const LATER_LOGOUTS_WARNING: &str = "sessions that were logged out after that time become valid again, unless this cluster still has a \
+pub(crate) const LOGOUTS_AFTER_EXPORT_WARNING: &str = "sessions that were logged out after that time become valid again, unless this cluster still has a \
      record of the logout";
 
 /// The key prefix of records in the global partition. Every node stores that partition, which contains the
 /// namespace policies and each user's logins and logouts.
-const GLOBAL_KEY_PREFIX: [u8; 2] = [0xff; 2];
+const GLOBAL_PARTITION_KEY_PREFIX: [u8; 2] = [0xff; 2];
 
 /// An export file that has been read and authenticated in full. Verifying files before the import ensures
 /// that a corrupt file changes nothing.
 pub(crate) struct VerifiedExportFile {
     path: PathBuf,
     pub(crate) header: FileHeader,
-    pub(crate) counts: RecordCounts,
+    pub(crate) record_counts: RecordCounts,
 }
 
 impl VerifiedExportFile {
     pub(crate) fn verify(path: &Path, key: &ExportKey) -> Result<Self, CliError> {
         let mut reader = open_export_file(path, key)?;
-        let mut counts = RecordCounts::default();
+        let mut record_counts = RecordCounts::default();
         while let Some(chunk) = read_next_chunk(path, &mut reader)? {
-            counts.add(&chunk);
+            record_counts.count_chunk(&chunk);
         }
-        Ok(Self { path: path.to_owned(), header: reader.header, counts })
+        Ok(Self { path: path.to_owned(), header: reader.header, record_counts })
     }
 }
 
@@ -54,9 +54,10 @@ pub(crate) async fn import_files(
     output: &Output,
 ) -> Result<ImportResponse, CliError> {
     let can_invalidate_session =
-        |record: &ExportedRecord| record.is_tombstone || record.key.starts_with(&GLOBAL_KEY_PREFIX);
-    let total: u64 = files.iter().map(|file| file.counts.records + file.counts.tombstones).sum();
-    let progress = Progress::new(output);
+        |record: &ExportedRecord| record.is_tombstone || record.key.starts_with(&GLOBAL_PARTITION_KEY_PREFIX);
+    let total: u64 =
+        files.iter().map(|file| file.record_counts.records + file.record_counts.tombstones).sum();
+    let progress = ProgressSpinner::new(output);
     let mut totals = ImportResponse::default();
     let mut imported_count = 0;
     for is_first_pass in [true, false] {
@@ -69,7 +70,7 @@ pub(crate) async fn import_files(
                 // header.
                 (chunk.lineage, chunk.fingerprint) = (header.lineage.clone(), header.fingerprint.clone());
                 totals.add(&client.import(&header.namespace, chunk).await?);
-                progress.set_step(format!("{imported_count} of {total} records"));
+                progress.set_message(format!("{imported_count} of {total} records"));
             }
         }
     }
@@ -117,11 +118,11 @@ pub(crate) fn report_import_counts(
 type ExportFileReader = ExportReader<BufReader<File>>;
 
 fn open_export_file(path: &Path, key: &ExportKey) -> Result<ExportFileReader, CliError> {
-    let file = File::open(path).map_err(|error| CliError::file_io("cannot read", path, error))?;
+    let file = File::open(path).map_err(|error| CliError::from_file_error("cannot read", path, error))?;
     ExportReader::new(BufReader::new(file), key)
-        .map_err(|error| export_file_error("cannot import", path, error))
+        .map_err(|error| export_to_cli_error("cannot import", path, error))
 }
 
 fn read_next_chunk(path: &Path, file: &mut ExportFileReader) -> Result<Option<ExportChunk>, CliError> {
-    file.next_chunk().map_err(|error| export_file_error("cannot import", path, error))
+    file.next_chunk().map_err(|error| export_to_cli_error("cannot import", path, error))
 }

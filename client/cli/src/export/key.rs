@@ -9,7 +9,7 @@ use rand::Rng;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 
-use super::error::{ExportFileError, export_file_error};
+use super::error::{ExportFileError, export_to_cli_error};
 
 /// The 32-byte secret key that encrypts exports and backups.
 pub(crate) struct ExportKey(pub(super) [u8; 32]);
@@ -18,7 +18,7 @@ impl ExportKey {
     /// Generates a random key and writes it to a new file that only its owner can read. Fails if the file
     /// exists.
     pub(crate) fn generate_file(path: &Path) -> Result<(), ExportFileError> {
-        let bytes = random_32_bytes();
+        let bytes = generate_32_random_bytes();
         let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         file.write_all(format!("{text}\n").as_bytes())?;
@@ -51,9 +51,9 @@ impl ExportKey {
 
 /// Reads the key file given on the command line, and converts any failure to a `CliError`.
 pub(crate) fn read_export_key(path: &Path) -> Result<ExportKey, CliError> {
-    ExportKey::read(path).map_err(|error| export_file_error("cannot use the key file", path, error))
+    ExportKey::read(path).map_err(|error| export_to_cli_error("cannot use the key file", path, error))
 }
 
-pub(super) fn random_32_bytes() -> [u8; 32] {
+pub(super) fn generate_32_random_bytes() -> [u8; 32] {
     host::new_rng().random()
 }

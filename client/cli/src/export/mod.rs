@@ -10,9 +10,9 @@ mod key;
 mod tests;
 mod write;
 
-pub(crate) use self::error::export_file_error;
+pub(crate) use self::error::export_to_cli_error;
 pub(crate) use self::import::{
-    LATER_LOGOUTS_WARNING, VerifiedExportFile, import_files, report_import_counts,
+    LOGOUTS_AFTER_EXPORT_WARNING, VerifiedExportFile, import_files, report_import_counts,
 };
 pub(crate) use self::key::{ExportKey, read_export_key};
 pub(crate) use self::write::{ExportSummary, export_namespace};

@@ -17,7 +17,7 @@ fn chunk_with_record(bytes: &[u8]) -> ExportChunk {
 fn encode_export(chunks: &[ExportChunk]) -> Vec<u8> {
     let header = FileHeader { namespace: "shop".into(), began_at_ms: 5, ..FileHeader::default() };
     let mut file = ExportWriter::new(Vec::new(), &KEY, header).unwrap();
-    chunks.iter().for_each(|chunk| file.write(chunk).unwrap());
+    chunks.iter().for_each(|chunk| file.write_chunk(chunk).unwrap());
     file.finish().unwrap()
 }
 
@@ -121,12 +121,12 @@ fn distinguishes_wrong_key_version_and_file_type() {
     file[15] = 2;
     assert!(matches!(
         decode_export(&file, &KEY),
-        Err(ExportFileError::UnsupportedVersion { found: 2, expected: 1 })
+        Err(ExportFileError::UnsupportedVersion { file_version: 2, supported_version: 1 })
     ));
     let mut huge = encode_export(&[]);
     let at = part_end_offsets(&huge)[0];
     huge[at] = 0xff;
-    assert!(matches!(decode_export(&huge, &KEY), Err(ExportFileError::TooLong { .. })));
+    assert!(matches!(decode_export(&huge, &KEY), Err(ExportFileError::SizeLimitExceeded { .. })));
 }
 
 #[test]

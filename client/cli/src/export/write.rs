@@ -9,9 +9,9 @@ use sojourn_client::{Client, Export};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::error::{ExportFileError, export_file_error};
+use super::error::{ExportFileError, export_to_cli_error};
 use super::file::ExportWriter;
 use super::key::ExportKey;
 
@@ -36,7 +36,7 @@ pub(crate) struct RecordCounts {
 }
 
 impl RecordCounts {
-    pub(super) fn add(&mut self, chunk: &ExportChunk) {
+    pub(super) fn count_chunk(&mut self, chunk: &ExportChunk) {
         let tombstones = chunk.records.iter().filter(|record| record.is_tombstone).count();
         self.records += (chunk.records.len() - tombstones) as u64;
         self.tombstones += tombstones as u64;
@@ -53,25 +53,26 @@ pub(crate) async fn export_namespace(
     output: &Output,
 ) -> Result<Option<ExportSummary>, CliError> {
     let mut export = client.export(namespace).with_tombstones();
-    let write_error = |error| export_file_error("cannot write", out, error);
+    let write_error = |error| export_to_cli_error("cannot write", out, error);
     // Write to a temporary file in the same directory, and rename it only when it is complete.
     let dir = out.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let temp_file = tempfile::NamedTempFile::new_in(dir)
-        .map_err(|error| CliError::file_io("cannot write to", dir, error))?;
+        .map_err(|error| CliError::from_file_error("cannot write to", dir, error))?;
     // Fetch the first chunk before writing the header, which needs the chunk's lineage and fingerprint.
     let first = export.next().await?.unwrap_or_default();
     let header = FileHeader {
         namespace: namespace.to_owned(),
-        began_at_ms: host::unix_ms(),
+        began_at_ms: host::now_unix_ms(),
         lineage: first.lineage.clone(),
         fingerprint: first.fingerprint.clone(),
         ..FileHeader::default()
     };
     let mut file = ExportWriter::new(BufWriter::new(temp_file), key, header).map_err(write_error)?;
-    let counts = write_chunks(&mut export, first, &mut file, output).await.map_err(|error| match error {
-        WriteError::Cluster(error) => error.into(),
-        WriteError::File(error) => write_error(error),
-    })?;
+    let counts =
+        copy_chunks_to_file(&mut export, first, &mut file, output).await.map_err(|error| match error {
+            ChunkCopyError::FetchFromCluster(error) => error.into(),
+            ChunkCopyError::WriteToFile(error) => write_error(error),
+        })?;
     if counts == RecordCounts::default() {
         return Ok(None);
     }
@@ -92,29 +93,31 @@ pub(crate) async fn export_namespace(
     Ok(Some(ExportSummary { namespace: namespace.to_owned(), file: out.to_owned(), counts }))
 }
 
-enum WriteError {
-    Cluster(sojourn_client::Error),
-    File(ExportFileError),
+enum ChunkCopyError {
+    FetchFromCluster(sojourn_client::Error),
+    WriteToFile(ExportFileError),
 }
 
-async fn write_chunks<W: std::io::Write>(
+async fn copy_chunks_to_file<W: std::io::Write>(
     export: &mut Export,
     first: ExportChunk,
     file: &mut ExportWriter<W>,
     output: &Output,
-) -> Result<RecordCounts, WriteError> {
-    let progress = Progress::new(output);
+) -> Result<RecordCounts, ChunkCopyError> {
+    let progress = ProgressSpinner::new(output);
     let mut counts = RecordCounts::default();
     let mut next = Some(first);
     while let Some(chunk) = next {
-        counts.add(&chunk);
+        counts.count_chunk(&chunk);
         if !chunk.records.is_empty() {
-            file.write(&chunk).map_err(WriteError::File)?;
+            file.write_chunk(&chunk).map_err(ChunkCopyError::WriteToFile)?;
         }
         let (done, total) = export.progress();
-        progress
-            .set_step(format!("partition {done} of {total}, {} records", counts.records + counts.tombstones));
-        next = export.next().await.map_err(WriteError::Cluster)?;
+        progress.set_message(format!(
+            "partition {done} of {total}, {} records",
+            counts.records + counts.tombstones
+        ));
+        next = export.next().await.map_err(ChunkCopyError::FetchFromCluster)?;
     }
     Ok(counts)
 }

@@ -31,10 +31,10 @@ pub(super) async fn require_confirmation(
         Ok::<_, io::Error>(answer)
     });
     let answer = answer.await.unwrap_or_else(|error| Err(io::Error::other(error)));
-    let answer = answer.map_err(|error| CliError::io("cannot read the confirmation", error))?;
+    let answer = answer.map_err(|error| CliError::from_io_error("cannot read the confirmation", error))?;
     if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
         Ok(())
     } else {
-        Err(CliError::Failed("canceled; nothing was changed".to_owned()))
+        Err(CliError::Other("canceled; nothing was changed".to_owned()))
     }
 }

@@ -33,17 +33,17 @@ struct MembershipCommand<'a> {
     output: &'a Output,
     flags: &'a ChangeFlags,
     /// The command line to suggest for resuming after an interruption.
-    resume_command: String,
+    resume_command_line: String,
     /// The membership epoch (the version number of the member list) after this command's latest change. A
     /// partition layout with a lower epoch does not reflect that change yet.
-    change_epoch: AtomicU64,
+    membership_epoch_after_change: AtomicU64,
 }
 
 /// Builds the request that applies a membership `action`, such as a drain, to a node or to all nodes of a
 /// region.
-fn build_node_change(subject: &ChangeTarget, action: NodeAction) -> NodeChange {
+fn build_node_change_request(target: &ChangeTarget, action: NodeAction) -> NodeChange {
     let mut change = NodeChange { action: action.into(), ..NodeChange::default() };
-    match subject {
+    match target {
         ChangeTarget::Node(node) => {
             change.node.clone_from(&node.name);
             change.replica_id = node.replica_id;
@@ -60,19 +60,30 @@ enum ChangeTarget {
 }
 
 impl<'a> MembershipCommand<'a> {
-    fn new(client: &'a Client, output: &'a Output, flags: &'a ChangeFlags, resume_command: String) -> Self {
-        Self { client, output, flags, resume_command, change_epoch: AtomicU64::default() }
+    fn new(
+        client: &'a Client,
+        output: &'a Output,
+        flags: &'a ChangeFlags,
+        resume_command_line: String,
+    ) -> Self {
+        Self {
+            client,
+            output,
+            flags,
+            resume_command_line,
+            membership_epoch_after_change: AtomicU64::default(),
+        }
     }
 
     async fn submit_change(&self, change: &NodeChange) -> Result<(), CliError> {
         let response = self.client.change_nodes(change).await?;
-        self.change_epoch.fetch_max(response.epoch, Ordering::Relaxed);
+        self.membership_epoch_after_change.fetch_max(response.epoch, Ordering::Relaxed);
         Ok(())
     }
 
     /// Prints the predicted effects of a membership change, and asks the user to confirm it. Returns `true`
     /// if confirmed, `false` for a dry run, and an error if the user declines.
-    async fn confirm_plan(&self, plan: &ChangePreview, question: &str) -> Result<bool, CliError> {
+    async fn confirm_change(&self, plan: &ChangePreview, question: &str) -> Result<bool, CliError> {
         plan.print(self.output);
         if self.flags.dry_run {
             self.output.print_json(&json!({ "plan": plan.to_json(), "made": false }));
@@ -84,13 +95,13 @@ impl<'a> MembershipCommand<'a> {
 
     /// Waits until rebalancing has finished, and then verifies the replicas and prints the result. `drained`
     /// lists the nodes whose data must have moved to other nodes.
-    async fn wait_and_verify(
+    async fn wait_for_rebalancing_and_verify(
         &self,
         plan: Option<&ChangePreview>,
         drained: &[Member],
     ) -> Result<(), CliError> {
         ChangeMonitor::new(self).wait_for_rebalancing(drained).await?;
-        let verification = ReplicaVerification::run(self, drained).await?;
+        let verification = ReplicaVerification::verify_replicas(self, drained).await?;
         verification.print(self.output);
         let plan = plan.map(ChangePreview::to_json);
         self.output.print_json(&json!({ "plan": plan, "made": true, "proof": verification.to_json() }));
@@ -100,36 +111,36 @@ impl<'a> MembershipCommand<'a> {
 
 /// Runs `sojourn node drain`, which moves all partitions off a node. With `--undo`, returns the node to
 /// service.
-pub(crate) async fn drain(client: &Client, args: &DrainArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn drain_node(client: &Client, args: &DrainArgs, output: &Output) -> Result<(), CliError> {
     let name = &args.name;
     let flags = &args.flags;
     let undo = if args.undo { " --undo" } else { "" };
     let command = MembershipCommand::new(client, output, flags, format!("sojourn node drain {name}{undo}"));
     let snapshot = ClusterSnapshot::fetch(client).await?;
-    let node = snapshot.current_member(name)?.clone();
+    let node = snapshot.find_current_member(name)?.clone();
     let (action, desired_state, question) = match args.undo {
         true => (NodeAction::Return, NodeState::Active, format!("Return {name} to service?")),
         false => (NodeAction::Drain, NodeState::Draining, format!("Drain {name}?")),
     };
     if !args.undo && !snapshot.is_reachable(&node) {
-        return Err(CliError::Failed(format!(
+        return Err(CliError::Other(format!(
             "cannot drain {name} because it is unreachable: start it, remove it with `sojourn node remove \
              {name}`, or run `sojourn node replace {name}` if its disk is lost"
         )));
     }
-    let change = build_node_change(&ChangeTarget::Node(node.clone()), action);
+    let change = build_node_change_request(&ChangeTarget::Node(node.clone()), action);
     let plan = ChangePreview::fetch(client, &snapshot, &change).await?;
     // If an earlier run already submitted the change, skip ahead to waiting for it.
     if node.state() == desired_state && !flags.dry_run {
         output.print_note(format!("{name} is already {}", node_state_name(node.state)));
     } else {
-        if !command.confirm_plan(&plan, &question).await? {
+        if !command.confirm_change(&plan, &question).await? {
             return Ok(());
         }
         command.submit_change(&change).await?;
     }
     let drained = if args.undo { Vec::new() } else { vec![node] };
-    command.wait_and_verify(Some(&plan), &drained).await?;
+    command.wait_for_rebalancing_and_verify(Some(&plan), &drained).await?;
     if !args.undo {
         output.print_line(format!(
             "{name} is drained. Run `sojourn node remove {name}` to remove it permanently, or `sojourn node \
@@ -140,15 +151,15 @@ pub(crate) async fn drain(client: &Client, args: &DrainArgs, output: &Output) ->
 }
 
 /// Runs `sojourn node remove`, which permanently removes a node from the cluster.
-pub(crate) async fn remove(client: &Client, args: &RemoveArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn remove_node(client: &Client, args: &RemoveArgs, output: &Output) -> Result<(), CliError> {
     let name = &args.name;
     let flags = &args.flags;
     let command = MembershipCommand::new(client, output, flags, format!("sojourn node remove {name}"));
     let snapshot = ClusterSnapshot::fetch(client).await?;
-    let node = snapshot.newest_member(name)?.clone();
+    let node = snapshot.find_newest_member(name)?.clone();
     if node.state() == NodeState::Removed {
         output.print_note(format!("{name} is already removed"));
-        return command.wait_and_verify(None, &[]).await;
+        return command.wait_for_rebalancing_and_verify(None, &[]).await;
     }
     drain_and_remove(
         &command,
@@ -173,7 +184,7 @@ pub(crate) async fn remove_region(
     snapshot.ensure_region_known(name)?;
     if snapshot.members_in_region(name).is_empty() {
         output.print_note(format!("all nodes in region {name} are already removed"));
-        return command.wait_and_verify(None, &[]).await;
+        return command.wait_for_rebalancing_and_verify(None, &[]).await;
     }
     let question = format!("Permanently remove all nodes in region {name}?");
     drain_and_remove(&command, &snapshot, ChangeTarget::Region(name.clone()), args.accept_loss, &question)
@@ -185,16 +196,16 @@ pub(crate) async fn remove_region(
 async fn drain_and_remove(
     command: &MembershipCommand<'_>,
     snapshot: &ClusterSnapshot,
-    subject: ChangeTarget,
+    target: ChangeTarget,
     accept_loss: bool,
     question: &str,
 ) -> Result<(), CliError> {
-    let nodes = match &subject {
+    let nodes = match &target {
         ChangeTarget::Node(node) => vec![node.clone()],
         ChangeTarget::Region(region) => snapshot.members_in_region(region),
     };
     let running: Vec<Member> = nodes.iter().filter(|node| snapshot.is_reachable(node)).cloned().collect();
-    let removal = NodeChange { accept_loss, ..build_node_change(&subject, NodeAction::Remove) };
+    let removal = NodeChange { accept_loss, ..build_node_change_request(&target, NodeAction::Remove) };
     let plan = ChangePreview::fetch(command.client, snapshot, &removal).await?;
     if plan.loses_partitions() && !accept_loss && !command.flags.dry_run {
         plan.print(command.output);
@@ -205,13 +216,13 @@ async fn drain_and_remove(
                 .to_owned(),
         });
     }
-    if !command.confirm_plan(&plan, question).await? {
+    if !command.confirm_change(&plan, question).await? {
         return Ok(());
     }
     // Drain first and wait for the handover, so that writes that only these nodes have are not lost.
     for node in &running {
         command
-            .submit_change(&build_node_change(&ChangeTarget::Node(node.clone()), NodeAction::Drain))
+            .submit_change(&build_node_change_request(&ChangeTarget::Node(node.clone()), NodeAction::Drain))
             .await?;
     }
     if !running.is_empty() {
@@ -219,7 +230,7 @@ async fn drain_and_remove(
         ChangeMonitor::new(command).wait_for_handover(&running).await?;
     }
     command.submit_change(&removal).await?;
-    command.wait_and_verify(Some(&plan), &[]).await?;
+    command.wait_for_rebalancing_and_verify(Some(&plan), &[]).await?;
     for node in nodes.iter().filter(|node| !running.contains(node)) {
         command.output.print_line(format!(
             "Not verified: {} was unreachable, so it may have had writes that no other node received.",
@@ -231,18 +242,22 @@ async fn drain_and_remove(
 
 /// Runs `sojourn node replace`, which removes a node that has lost its disk and waits for a new node with the
 /// same name.
-pub(crate) async fn replace(client: &Client, args: &ReplaceArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn replace_node(
+    client: &Client,
+    args: &ReplaceArgs,
+    output: &Output,
+) -> Result<(), CliError> {
     let name = &args.name;
     let flags = &args.flags;
     let command = MembershipCommand::new(client, output, flags, format!("sojourn node replace {name}"));
     let snapshot = ClusterSnapshot::fetch(client).await?;
-    let node = snapshot.newest_member(name)?.clone();
+    let node = snapshot.find_newest_member(name)?.clone();
     // An older member with the same name means that the newest one is already a replacement.
     let is_original = !snapshot.members.iter().any(|member| member.name == *name && *member != node);
     let mut plan = None;
     if node.state() != NodeState::Removed && snapshot.is_reachable(&node) {
         if is_original {
-            return Err(CliError::Failed(format!(
+            return Err(CliError::Other(format!(
                 "{name} is still running with its data, as replica {}. Stop it before you replace its disk, \
                  or remove it with `sojourn node remove {name}`",
                 node.replica_id
@@ -252,11 +267,11 @@ pub(crate) async fn replace(client: &Client, args: &ReplaceArgs, output: &Output
     } else if node.state() != NodeState::Removed {
         let removal = NodeChange {
             accept_loss: args.accept_loss,
-            ..build_node_change(&ChangeTarget::Node(node.clone()), NodeAction::Remove)
+            ..build_node_change_request(&ChangeTarget::Node(node.clone()), NodeAction::Remove)
         };
         let removal_plan = ChangePreview::fetch(client, &snapshot, &removal).await?;
         if !command
-            .confirm_plan(
+            .confirm_change(
                 &removal_plan,
                 &format!("Permanently abandon the old disk of {name} and replace the node?"),
             )
@@ -268,11 +283,15 @@ pub(crate) async fn replace(client: &Client, args: &ReplaceArgs, output: &Output
         plan = Some(removal_plan);
     }
     ChangeMonitor::new(&command).wait_for_join(name).await?;
-    command.wait_and_verify(plan.as_ref(), &[]).await
+    command.wait_for_rebalancing_and_verify(plan.as_ref(), &[]).await
 }
 
 /// Runs `sojourn node reweight`, which changes a node's share of the partitions.
-pub(crate) async fn reweight(client: &Client, args: &ReweightArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn reweight_node(
+    client: &Client,
+    args: &ReweightArgs,
+    output: &Output,
+) -> Result<(), CliError> {
     let name = &args.name;
     let flags = &args.flags;
     let command = MembershipCommand::new(
@@ -282,20 +301,20 @@ pub(crate) async fn reweight(client: &Client, args: &ReweightArgs, output: &Outp
         format!("sojourn node reweight {name} {}", args.weight),
     );
     let snapshot = ClusterSnapshot::fetch(client).await?;
-    let node = snapshot.current_member(name)?.clone();
+    let node = snapshot.find_current_member(name)?.clone();
     let change = NodeChange {
         weight: args.weight,
-        ..build_node_change(&ChangeTarget::Node(node.clone()), NodeAction::Reweight)
+        ..build_node_change_request(&ChangeTarget::Node(node.clone()), NodeAction::Reweight)
     };
     let plan = ChangePreview::fetch(client, &snapshot, &change).await?;
     let question = format!("Change the weight of {name} from {} to {}?", node.weight, args.weight);
     if node.weight == args.weight && !flags.dry_run {
         output.print_note(format!("{name} already has this weight"));
     } else {
-        if !command.confirm_plan(&plan, &question).await? {
+        if !command.confirm_change(&plan, &question).await? {
             return Ok(());
         }
         command.submit_change(&change).await?;
     }
-    command.wait_and_verify(Some(&plan), &[]).await
+    command.wait_for_rebalancing_and_verify(Some(&plan), &[]).await
 }

@@ -7,33 +7,33 @@ use serde_json::{Value as Json, json};
 use sojourn_client::Client;
 use sojourn_client::cluster_types::{NodeAction, NodeChange, NodeChangePlan};
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::output::{Output, Table, human_bytes};
+use sojourn_toolkit::output::{Output, Table, format_byte_size};
 
 use super::snapshot::{ClusterSnapshot, DataSize};
 use crate::commands::members::node_state_name;
 
 /// A conservative estimate of how fast one node receives partition data during rebalancing. Even a
 /// three-region test cluster that shared two CPU cores was faster.
-const TRANSFER_BYTES_PER_SECOND: u64 = 8 << 20;
+const ESTIMATED_TRANSFER_BYTES_PER_SECOND: u64 = 8 << 20;
 
 /// The estimated fixed time to activate a new assignment of partitions to nodes, excluding the time to copy
 /// data.
-const LAYOUT_SWITCH_DURATION: Duration = Duration::from_secs(3);
+const ESTIMATED_LAYOUT_SWITCH_DURATION: Duration = Duration::from_secs(3);
 
 /// A number of partitions to transfer, and their total size.
 #[derive(Clone, Copy, Debug, Default)]
 struct TransferVolume {
-    partitions: usize,
-    size: DataSize,
+    partition_count: usize,
+    data_size: DataSize,
 }
 
 /// The predicted effects of a membership change.
 pub(super) struct ChangePreview {
-    cluster_plan: NodeChangePlan,
+    node_change_plan: NodeChangePlan,
     /// The data that each node would receive, by node name.
-    incoming_by_node: BTreeMap<String, TransferVolume>,
-    total_moved: TransferVolume,
-    risks: Vec<String>,
+    incoming_volume_by_node: BTreeMap<String, TransferVolume>,
+    total_moved_volume: TransferVolume,
+    risk_warnings: Vec<String>,
 }
 
 impl ChangePreview {
@@ -43,35 +43,39 @@ impl ChangePreview {
         snapshot: &ClusterSnapshot,
         change: &NodeChange,
     ) -> Result<Self, CliError> {
-        let cluster_plan = client.plan_node_change(change).await?;
+        let node_change_plan = client.plan_node_change(change).await?;
         let sizes = snapshot.partition_sizes();
-        let mut incoming_by_node = BTreeMap::<String, TransferVolume>::new();
-        let mut total_moved = TransferVolume::default();
-        for partition_move in &cluster_plan.moves {
+        let mut incoming_volume_by_node = BTreeMap::<String, TransferVolume>::new();
+        let mut total_moved_volume = TransferVolume::default();
+        for partition_move in &node_change_plan.moves {
             let size = sizes.get(&partition_move.partition).copied().unwrap_or_default();
             for replica_id in &partition_move.gaining_replica_ids {
-                incoming_by_node.entry(snapshot.node_name(*replica_id).to_owned()).or_default().add(size);
+                incoming_volume_by_node
+                    .entry(snapshot.node_name(*replica_id).to_owned())
+                    .or_default()
+                    .add_partition(size);
             }
-            total_moved.add(size);
+            total_moved_volume.add_partition(size);
         }
-        let risks = describe_risks(snapshot, &cluster_plan, change, &incoming_by_node);
-        Ok(Self { cluster_plan, incoming_by_node, total_moved, risks })
+        let risk_warnings = describe_risks(snapshot, &node_change_plan, change, &incoming_volume_by_node);
+        Ok(Self { node_change_plan, incoming_volume_by_node, total_moved_volume, risk_warnings })
     }
 
     /// Returns whether the change would leave any partition without a replica.
     pub(super) fn loses_partitions(&self) -> bool {
-        !self.cluster_plan.lost_partitions.is_empty()
+        !self.node_change_plan.lost_partitions.is_empty()
     }
 
     /// Estimates how long the change takes. Nodes receive data in parallel, so the node that receives the
     /// most determines the time.
     fn estimated_duration(&self) -> Duration {
-        let bytes = self.incoming_by_node.values().map(|load| load.size.bytes).max().unwrap_or_default();
-        LAYOUT_SWITCH_DURATION + Duration::from_secs(bytes / TRANSFER_BYTES_PER_SECOND)
+        let bytes =
+            self.incoming_volume_by_node.values().map(|load| load.data_size.bytes).max().unwrap_or_default();
+        ESTIMATED_LAYOUT_SWITCH_DURATION + Duration::from_secs(bytes / ESTIMATED_TRANSFER_BYTES_PER_SECOND)
     }
 
     pub(super) fn print(&self, output: &Output) {
-        for node in &self.cluster_plan.nodes {
+        for node in &self.node_change_plan.nodes {
             output.print_line(format!(
                 "{}: replica {}, region {}, {}, address {}",
                 node.name,
@@ -81,53 +85,53 @@ impl ChangePreview {
                 node.address
             ));
         }
-        if self.incoming_by_node.is_empty() {
+        if self.incoming_volume_by_node.is_empty() {
             output.print_line("No data needs to be copied.");
         } else {
             let mut table = Table::new(["RECEIVING NODE", "PARTITIONS", "SESSIONS", "DATA"]);
-            for (name, TransferVolume { partitions, size }) in &self.incoming_by_node {
+            for (name, TransferVolume { partition_count, data_size }) in &self.incoming_volume_by_node {
                 table.add_row([
                     name.clone(),
-                    partitions.to_string(),
-                    size.records.to_string(),
-                    human_bytes(size.bytes),
+                    partition_count.to_string(),
+                    data_size.record_count.to_string(),
+                    format_byte_size(data_size.bytes),
                 ]);
             }
             output.print_table(&table);
         }
         output.print_line(format!(
             "{} partitions will be reassigned. Estimated time: {} s.",
-            self.total_moved.partitions,
+            self.total_moved_volume.partition_count,
             self.estimated_duration().as_secs()
         ));
-        self.risks.iter().for_each(|risk| output.print_line(format!("! {risk}")));
+        self.risk_warnings.iter().for_each(|risk| output.print_line(format!("! {risk}")));
     }
 
     pub(super) fn to_json(&self) -> Json {
-        let nodes: Vec<_> = self.cluster_plan.nodes.iter().map(|node| {
+        let nodes: Vec<_> = self.node_change_plan.nodes.iter().map(|node| {
             json!({ "name": node.name, "replica_id": node.replica_id, "region": node.region, "state": node_state_name(node.state) })
         }).collect();
-        let gaining: Vec<_> = self.incoming_by_node.iter().map(|(name, TransferVolume { partitions, size })| {
-            json!({ "name": name, "partitions": partitions, "records": size.records, "bytes": size.bytes })
+        let gaining: Vec<_> = self.incoming_volume_by_node.iter().map(|(name, TransferVolume { partition_count, data_size })| {
+            json!({ "name": name, "partitions": partition_count, "records": data_size.record_count, "bytes": data_size.bytes })
         }).collect();
-        let moves: Vec<_> = self.cluster_plan.moves.iter().map(|moved| {
+        let moves: Vec<_> = self.node_change_plan.moves.iter().map(|moved| {
             json!({
                 "partition": moved.partition, "gaining": moved.gaining_replica_ids, "leaving": moved.leaving_replica_ids,
             })
         }).collect();
         json!({
-            "nodes": nodes, "partitions": self.total_moved.partitions, "fetches": gaining, "moves": moves,
-            "estimate_s": self.estimated_duration().as_secs(), "lost_partitions": self.cluster_plan.lost_partitions,
-            "risks": self.risks,
+            "nodes": nodes, "partitions": self.total_moved_volume.partition_count, "fetches": gaining, "moves": moves,
+            "estimate_s": self.estimated_duration().as_secs(), "lost_partitions": self.node_change_plan.lost_partitions,
+            "risks": self.risk_warnings,
         })
     }
 }
 
 impl TransferVolume {
-    fn add(&mut self, size: DataSize) {
-        self.partitions += 1;
-        self.size.records += size.records;
-        self.size.bytes += size.bytes;
+    fn add_partition(&mut self, size: DataSize) {
+        self.partition_count += 1;
+        self.data_size.record_count += size.record_count;
+        self.data_size.bytes += size.bytes;
     }
 }
 
@@ -181,7 +185,7 @@ fn describe_risks(
     }
     let unreachable_receivers = incoming_by_node
         .keys()
-        .filter(|name| snapshot.current_member(name).is_ok_and(|node| !snapshot.is_reachable(node)));
+        .filter(|name| snapshot.find_current_member(name).is_ok_and(|node| !snapshot.is_reachable(node)));
     for name in unreachable_receivers {
         risks
             .push(format!("{name} is unreachable and must receive partitions. The change will wait for it."));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use sojourn_client::cluster_types::{GetStatusResponse, Layout, Member, NodeState};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 use tokio::time::Instant;
 
 use super::MembershipCommand;
@@ -19,8 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Polls the cluster and shows progress while a membership change is running.
 pub(super) struct ChangeMonitor<'a> {
     command: &'a MembershipCommand<'a>,
-    progress_line: Progress,
-    last_message: String,
+    spinner: ProgressSpinner,
+    last_progress_message: String,
     started_at: Instant,
 }
 
@@ -28,8 +28,8 @@ impl<'a> ChangeMonitor<'a> {
     pub(super) fn new(command: &'a MembershipCommand<'a>) -> Self {
         Self {
             command,
-            progress_line: Progress::new(command.output),
-            last_message: String::new(),
+            spinner: ProgressSpinner::new(command.output),
+            last_progress_message: String::new(),
             started_at: host::now(),
         }
     }
@@ -43,7 +43,8 @@ impl<'a> ChangeMonitor<'a> {
                 let is_still_serving = drained.iter().any(|node| serving_ids.contains(&node.replica_id));
                 // The responding node may not have learned of the change yet, in which case its layout only
                 // looks finished.
-                let reflects_change = layout.epoch >= self.command.change_epoch.load(Ordering::Relaxed);
+                let reflects_change =
+                    layout.epoch >= self.command.membership_epoch_after_change.load(Ordering::Relaxed);
                 if layout.next_version == 0 && !is_still_serving && reflects_change {
                     return Ok(());
                 }
@@ -58,14 +59,14 @@ impl<'a> ChangeMonitor<'a> {
     pub(super) async fn wait_for_handover(mut self, drained: &[Member]) -> Result<(), CliError> {
         loop {
             let statuses = fetch_statuses(self.command.client, drained.iter(), false).await;
-            let open: Vec<String> = drained
+            let pending_handovers: Vec<String> = drained
                 .iter()
                 .filter_map(|node| describe_pending_handover(node, statuses.get(&node.replica_id)))
                 .collect();
-            if open.is_empty() {
+            if pending_handovers.is_empty() {
                 return Ok(());
             }
-            self.show_progress(open.join("; "));
+            self.show_progress(pending_handovers.join("; "));
             self.wait_for_next_poll().await?;
         }
     }
@@ -112,36 +113,38 @@ impl<'a> ChangeMonitor<'a> {
     /// Shows a progress message if it has changed. A terminal is updated in place; other outputs get a new
     /// line.
     fn show_progress(&mut self, text: String) {
-        if text != self.last_message {
+        if text != self.last_progress_message {
             if !self.command.output.is_interactive() {
                 self.command.output.print_note(&text);
             }
-            self.progress_line.set_step(&text);
-            self.last_message = text;
+            self.spinner.set_message(&text);
+            self.last_progress_message = text;
         }
     }
 
     /// Sleeps for `POLL_INTERVAL`. Returns an error if the user presses Ctrl-C, or if the `--wait` timeout
     /// has passed.
     async fn wait_for_next_poll(&self) -> Result<(), CliError> {
-        let again = &self.command.resume_command;
+        let resume_command_line = &self.command.resume_command_line;
         tokio::select! {
             _ = tokio::signal::ctrl_c() => {
                 let message = format!(
-                    "stopped waiting ({}); the change is still in progress, so run `{again}` to follow it",
-                    self.last_message
+                    "stopped waiting ({}); the change is still in progress, so run `{resume_command_line}` to follow it",
+                    self.last_progress_message
                 );
-                return Err(CliError::ChangeInProgress(message));
+                return Err(CliError::MembershipChangeInProgress(message));
             }
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         match self.command.flags.wait {
-            Some(wait) if self.started_at.elapsed() >= wait => Err(CliError::ChangeInProgress(format!(
-                "not finished within {} s ({}); the change is still in progress, so run `{again}` to \
+            Some(wait) if self.started_at.elapsed() >= wait => {
+                Err(CliError::MembershipChangeInProgress(format!(
+                    "not finished within {} s ({}); the change is still in progress, so run `{resume_command_line}` to \
                  follow it",
-                wait.as_secs(),
-                self.last_message
-            ))),
+                    wait.as_secs(),
+                    self.last_progress_message
+                )))
+            }
             _ => Ok(()),
         }
     }
@@ -152,6 +155,6 @@ impl<'a> ChangeMonitor<'a> {
 fn describe_pending_handover(node: &Member, status: Option<&GetStatusResponse>) -> Option<String> {
     let Some(status) = status else { return Some(format!("{} is unreachable", node.name)) };
     // Older releases do not report handover progress, so treat their handover as finished.
-    let open = status.handover.map_or(0, |handover| handover.unconfirmed_partitions);
-    (open > 0).then(|| format!("{} is handing over {open} partitions", node.name))
+    let unconfirmed_count = status.handover.map_or(0, |handover| handover.unconfirmed_partitions);
+    (unconfirmed_count > 0).then(|| format!("{} is handing over {unconfirmed_count} partitions", node.name))
 }

@@ -13,13 +13,13 @@ pub(super) struct ClusterSnapshot {
     pub(super) members: Vec<Member>,
     /// The status of each node that responded, including its partitions' content hashes and sizes, by replica
     /// ID.
-    pub(super) statuses: BTreeMap<u32, GetStatusResponse>,
+    pub(super) statuses_by_replica_id: BTreeMap<u32, GetStatusResponse>,
 }
 
 /// The amount of data in one or more partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DataSize {
-    pub(super) records: u64,
+    pub(super) record_count: u64,
     pub(super) bytes: u64,
 }
 
@@ -29,12 +29,12 @@ impl ClusterSnapshot {
     pub(super) async fn fetch(client: &Client) -> Result<Self, CliError> {
         let members = client.members().await?.members;
         let current_members = members.iter().filter(|member| member.state() != NodeState::Removed);
-        let statuses = fetch_statuses(client, current_members, true).await;
-        Ok(Self { members, statuses })
+        let statuses_by_replica_id = fetch_statuses(client, current_members, true).await;
+        Ok(Self { members, statuses_by_replica_id })
     }
 
     /// Returns the member called `name` that has not been removed, or a usage error if there is none.
-    pub(super) fn current_member(&self, name: &str) -> Result<&Member, CliError> {
+    pub(super) fn find_current_member(&self, name: &str) -> Result<&Member, CliError> {
         let current_members = || self.members.iter().filter(|member| member.state() != NodeState::Removed);
         current_members().find(|member| member.name == name).ok_or_else(|| {
             let names: Vec<&str> = current_members().map(|member| member.name.as_str()).collect();
@@ -49,9 +49,9 @@ impl ClusterSnapshot {
 
     /// Returns the most recently added member called `name`, even if it has been removed. Several members can
     /// have the same name, because a replacement node reuses it.
-    pub(super) fn newest_member(&self, name: &str) -> Result<&Member, CliError> {
+    pub(super) fn find_newest_member(&self, name: &str) -> Result<&Member, CliError> {
         let newest = self.members.iter().rfind(|member| member.name == name);
-        newest.map_or_else(|| self.current_member(name), Ok)
+        newest.map_or_else(|| self.find_current_member(name), Ok)
     }
 
     /// Returns the members in `region` that have not been removed.
@@ -73,18 +73,18 @@ impl ClusterSnapshot {
     /// Returns whether `member` responded to the status request. A response from a different node at the same
     /// address does not count.
     pub(super) fn is_reachable(&self, member: &Member) -> bool {
-        self.statuses.contains_key(&member.replica_id)
+        self.statuses_by_replica_id.contains_key(&member.replica_id)
     }
 
     /// Returns the size of each partition, as the maximum that any of its replicas reports.
     pub(super) fn partition_sizes(&self) -> BTreeMap<u32, DataSize> {
         let mut sizes: BTreeMap<u32, DataSize> = BTreeMap::new();
-        for status in self.statuses.values() {
+        for status in self.statuses_by_replica_id.values() {
             // Pad with zeros, so that the record counts are still used if a node reports no byte sizes.
             let bytes = status.digest_bytes.iter().copied().chain(std::iter::repeat(0));
             for (digest, bytes) in status.digests.iter().zip(bytes) {
                 let size = sizes.entry(digest.partition).or_default();
-                size.records = size.records.max(digest.records);
+                size.record_count = size.record_count.max(digest.records);
                 size.bytes = size.bytes.max(bytes);
             }
         }

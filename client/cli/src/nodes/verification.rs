@@ -18,28 +18,31 @@ use super::snapshot::fetch_statuses;
 const VERIFICATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The delay between two rounds of comparing the replicas' content hashes.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const COMPARISON_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The result of verifying the replicas after a membership change.
 #[derive(Debug, Default)]
 pub(super) struct ReplicaVerification {
     partition_count: usize,
     /// A description of each check that did not pass. Empty if the verification succeeded.
-    failures: Vec<String>,
+    failure_messages: Vec<String>,
 }
 
 impl ReplicaVerification {
     /// Compares the replicas' digests (content hashes) repeatedly, until every partition has matched at least
     /// once or `VERIFICATION_TIMEOUT` passes. Also checks that no partition is under-replicated, and that the
     /// `drained` nodes have handed over all their data.
-    pub(super) async fn run(command: &MembershipCommand<'_>, drained: &[Member]) -> Result<Self, CliError> {
+    pub(super) async fn verify_replicas(
+        command: &MembershipCommand<'_>,
+        drained: &[Member],
+    ) -> Result<Self, CliError> {
         let started_at = host::now();
         let mut matched = BTreeSet::new();
         loop {
             let layout = command.client.layout().await?;
             let nodes = layout.nodes.iter().chain(drained.iter().filter(|node| !layout.nodes.contains(node)));
             let statuses = fetch_statuses(command.client, nodes, true).await;
-            let mut failures = find_under_replication(&layout);
+            let mut failure_messages = find_under_replication(&layout);
             // Accumulate matches across rounds, because under load the partitions may never all match at the
             // same time.
             matched.extend(partitions_with_equal_digests(&layout, &statuses));
@@ -53,39 +56,41 @@ impl ReplicaVerification {
                     [] => "their replicas differed in every comparison".to_owned(),
                     unreachable_nodes => format!("no response from {}", unreachable_nodes.join(", ")),
                 };
-                failures.push(format!(
+                failure_messages.push(format!(
                     "{} of {partition_count} partitions: {reason}",
                     partition_count - matched.len()
                 ));
             }
-            failures.extend(
+            failure_messages.extend(
                 drained
                     .iter()
                     .filter_map(|node| describe_unconfirmed_handover(node, statuses.get(&node.replica_id))),
             );
-            if failures.is_empty() || started_at.elapsed() >= VERIFICATION_TIMEOUT {
-                return Ok(Self { partition_count, failures });
+            if failure_messages.is_empty() || started_at.elapsed() >= VERIFICATION_TIMEOUT {
+                return Ok(Self { partition_count, failure_messages });
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(COMPARISON_INTERVAL).await;
         }
     }
 
     pub(super) fn print(&self, output: &Output) {
-        if self.failures.is_empty() {
+        if self.failure_messages.is_empty() {
             let count = self.partition_count;
             output.print_line(format!(
                 "✓ all {count} partitions are fully replicated, and their replicas match"
             ));
         }
-        self.failures.iter().for_each(|failure| output.print_line(format!("✗ not verified: {failure}")));
+        self.failure_messages
+            .iter()
+            .for_each(|failure| output.print_line(format!("✗ not verified: {failure}")));
     }
 
     pub(super) fn to_json(&self) -> Json {
-        json!({ "proven": self.failures.is_empty(), "partitions": self.partition_count, "open": self.failures })
+        json!({ "proven": self.failure_messages.is_empty(), "partitions": self.partition_count, "open": self.failure_messages })
     }
 
     pub(super) fn ensure_passed(&self) -> Result<(), CliError> {
-        match self.failures.is_empty() {
+        match self.failure_messages.is_empty() {
             true => Ok(()),
             false => Err(CliError::ChecksFailed(
                 "the change was applied but could not be fully verified; run the same command to check again"
@@ -102,7 +107,7 @@ fn find_under_replication(layout: &Layout) -> Vec<String> {
     for node in layout.nodes.iter().filter(|node| node.state() == NodeState::Active) {
         nodes.entry(&node.region).or_default().insert(node.replica_id);
     }
-    let mut short = Vec::new();
+    let mut messages = Vec::new();
     for (region, nodes) in nodes {
         let required = nodes.len().min(layout.replicas_per_region as usize);
         let count_in_region = |ids: &[u32]| ids.iter().filter(|id| nodes.contains(id)).count();
@@ -112,12 +117,12 @@ fn find_under_replication(layout: &Layout) -> Vec<String> {
             .filter(|partition| count_in_region(&partition.replica_ids) < required)
             .count();
         if under_replicated > 0 {
-            short.push(format!(
+            messages.push(format!(
                 "{under_replicated} partitions have fewer than {required} replicas in {region}"
             ));
         }
     }
-    short
+    messages
 }
 
 /// Returns the numbers of the partitions whose replicas all reported the same digest (content hash). The

@@ -21,7 +21,7 @@ const CLIENT_NAMES: [&str; 2] = ["application", "operator"];
 const CA_VALIDITY_DAYS: u16 = 3_650;
 
 /// How far certificates are backdated, so that machines whose clocks are slightly behind also accept them.
-const CERT_BACKDATE: Duration = Duration::hours(1);
+const CERT_BACKDATE_DURATION: Duration = Duration::hours(1);
 
 /// The output directory of `sojourn prepare`, which contains the CA and the files for each node and client.
 pub(super) struct PreparedClusterDir {
@@ -40,43 +40,38 @@ impl PreparedClusterDir {
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(CliError::file_io("cannot read", &path, error)),
+            Err(error) => return Err(CliError::from_file_error("cannot read", &path, error)),
         };
         let cluster = toml::from_str(text.trim_start_matches('\u{feff}'));
-        cluster.map(Some).map_err(|error| CliError::Failed(format!("{}: {error}", path.display())))
+        cluster.map(Some).map_err(|error| CliError::Other(format!("{}: {error}", path.display())))
     }
 
     /// Writes the files for the `added` nodes, and any missing client certificates. With `--renew`, also
     /// reissues the certificates of all existing nodes and clients.
-    pub(super) fn write(
+    pub(super) fn write_cluster_files(
         &self,
         cluster: &ClusterSpec,
         added: &[NodeSpec],
         args: &PrepareArgs,
     ) -> Result<(), CliError> {
         create_private_dir(&self.dir)?;
-        let authority = self.load_or_create_ca(&cluster.cluster_id)?;
-        let validity = validity_from_now(args.days)?;
+        let ca = self.load_or_create_ca(&cluster.cluster_id)?;
+        let validity = validity_period_from_now(args.days)?;
         let key = read_or_create_secret(&self.dir.join("authority/cluster.key"))?;
         let password = read_or_create_secret(&self.dir.join("authority/console-password"))?;
         for node in cluster.nodes.iter().filter(|node| args.renew || added.contains(node)) {
             let dir = self.dir.join("nodes").join(&node.name);
             create_private_dir(&dir.join("tls"))?;
-            let pair = authority.issue_node_cert(
-                &cluster.cluster_id,
-                &node.region,
-                &node.name,
-                &[node.host()],
-                validity,
-            )?;
-            pair.write(&dir.join("tls/node.pem"), &dir.join("tls/node.key"))?;
-            write_private_file(&dir.join("tls/ca.pem"), authority.cert_pem())?;
+            let pair =
+                ca.issue_node_cert(&cluster.cluster_id, &node.region, &node.name, &[node.host()], validity)?;
+            pair.write_pem_files(&dir.join("tls/node.pem"), &dir.join("tls/node.key"))?;
+            write_private_file(&dir.join("tls/ca.pem"), ca.cert_pem())?;
             // A renewal replaces only the certificates, so that edits to a node's configuration are
             // preserved.
             if added.contains(node) {
                 write_private_file(&dir.join("cluster.key"), &key)?;
                 write_private_file(&dir.join("console-password"), &password)?;
-                write_public_file(&dir.join("sojournd.toml"), &render_node_config(cluster, node, args))?;
+                write_non_secret_file(&dir.join("sojournd.toml"), &render_node_config(cluster, node, args))?;
             }
         }
         for client in CLIENT_NAMES {
@@ -85,12 +80,12 @@ impl PreparedClusterDir {
                 continue;
             }
             create_private_dir(&dir)?;
-            let pair = authority.issue_client_cert(&cluster.cluster_id, client, validity)?;
-            pair.write(&dir.join("client.pem"), &dir.join("client.key"))?;
-            write_private_file(&dir.join("ca.pem"), authority.cert_pem())?;
+            let pair = ca.issue_client_cert(&cluster.cluster_id, client, validity)?;
+            pair.write_pem_files(&dir.join("client.pem"), &dir.join("client.key"))?;
+            write_private_file(&dir.join("ca.pem"), ca.cert_pem())?;
         }
         // Write `cluster.toml` last, so that repeating an interrupted run writes all of its files again.
-        let text = toml::to_string(cluster).map_err(|error| CliError::Failed(error.to_string()))?;
+        let text = toml::to_string(cluster).map_err(|error| CliError::Other(error.to_string()))?;
         write_private_file(&self.dir.join("cluster.toml"), &text)
     }
 
@@ -100,36 +95,40 @@ impl PreparedClusterDir {
         let key = dir.join("ca.key");
         if cert.exists() && key.exists() {
             let read = |path: &Path| {
-                fs::read_to_string(path).map_err(|error| CliError::file_io("cannot read", path, error))
+                fs::read_to_string(path)
+                    .map_err(|error| CliError::from_file_error("cannot read", path, error))
             };
             return CertificateAuthority::from_pem(read(&cert)?, read(&key)?);
         }
         create_private_dir(&dir)?;
-        let authority = CertificateAuthority::new(
+        let ca = CertificateAuthority::new(
             &format!("Sojourn authority of {cluster_id}"),
-            validity_from_now(CA_VALIDITY_DAYS)?,
+            validity_period_from_now(CA_VALIDITY_DAYS)?,
         )?;
-        authority.cert_and_key().write(&cert, &key)?;
-        Ok(authority)
+        ca.cert_and_key().write_pem_files(&cert, &key)?;
+        Ok(ca)
     }
 }
 
-fn validity_from_now(days: u16) -> Result<ValidityPeriod, CliError> {
-    let seconds = i64::try_from(host::unix_ms() / 1_000).unwrap_or(i64::MAX);
+fn validity_period_from_now(days: u16) -> Result<ValidityPeriod, CliError> {
+    let seconds = i64::try_from(host::now_unix_ms() / 1_000).unwrap_or(i64::MAX);
     let now = OffsetDateTime::from_unix_timestamp(seconds)
-        .map_err(|error| CliError::Failed(format!("the system clock is invalid: {error}")))?;
-    Ok(ValidityPeriod { not_before: now - CERT_BACKDATE, not_after: now + Duration::days(days.into()) })
+        .map_err(|error| CliError::Other(format!("the system clock is invalid: {error}")))?;
+    Ok(ValidityPeriod {
+        not_before: now - CERT_BACKDATE_DURATION,
+        not_after: now + Duration::days(days.into()),
+    })
 }
 
 /// Writes a file with default permissions, so that whichever user runs the node can read it. The file must
 /// not contain secrets.
-fn write_public_file(path: &Path, text: &str) -> Result<(), CliError> {
-    fs::write(path, text).map_err(|error| CliError::file_io("cannot write", path, error))
+fn write_non_secret_file(path: &Path, text: &str) -> Result<(), CliError> {
+    fs::write(path, text).map_err(|error| CliError::from_file_error("cannot write", path, error))
 }
 
 fn render_node_config(cluster: &ClusterSpec, node: &NodeSpec, args: &PrepareArgs) -> String {
     let quoted = |text: &str| toml::Value::from(text).to_string();
-    let seeds: Vec<String> = cluster.seeds().into_iter().map(quoted).collect();
+    let seeds: Vec<String> = cluster.seed_addresses().into_iter().map(quoted).collect();
     let port = node.address.rsplit(':').next().unwrap_or_default();
     let wildcard_host = if node.host().contains(':') { "[::]" } else { "0.0.0.0" };
     let (tls_dir, keys_dir) = if args.without_systemd {

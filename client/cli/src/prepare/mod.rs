@@ -8,7 +8,7 @@ use std::fs;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sojourn_net::{check_address, split_address};
-use sojourn_node::security::identity::valid_name;
+use sojourn_node::security::identity::is_valid_name;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
@@ -16,12 +16,12 @@ use self::files::PreparedClusterDir;
 use super::args::PrepareArgs;
 
 /// The port that a node listens on if its address does not include one.
-const PORT_DEFAULT: u16 = 7001;
+const NODE_PORT_DEFAULT: u16 = 7001;
 
 /// The maximum number of seeds (the addresses that a starting node contacts to join) in a generated
 /// configuration. The list is kept short because the node that creates the cluster first waits for more than
 /// half of the other seeds to respond.
-const SEEDS_MAX: usize = 5;
+const SEED_ADDRESSES_MAX: usize = 5;
 
 /// The ID and nodes of a cluster that `sojourn prepare` generates, as stored in `cluster.toml`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -45,11 +45,11 @@ impl NodeSpec {
             || format!("invalid node {text:?}: expected REGION/NAME=HOST, for example eu/eu-1=eu-1.example");
         let (identity, host) = text.split_once('=').ok_or_else(invalid_node)?;
         let (region, name) = identity.split_once('/').ok_or_else(invalid_node)?;
-        if !valid_name(region) || !valid_name(name) {
+        if !is_valid_name(region) || !is_valid_name(name) {
             return Err(format!("invalid name in {identity:?}: use 1 to 64 characters from [a-z0-9_.-]"));
         }
         let has_port = split_address(host).is_some();
-        let address = if has_port { host.to_owned() } else { format!("{host}:{PORT_DEFAULT}") };
+        let address = if has_port { host.to_owned() } else { format!("{host}:{NODE_PORT_DEFAULT}") };
         check_address(&address).map_err(|allowed| format!("invalid host {host:?}; allowed: {allowed}"))?;
         Ok(Self { name: name.to_owned(), region: region.to_owned(), address })
     }
@@ -62,7 +62,7 @@ impl NodeSpec {
 impl ClusterSpec {
     /// Returns up to `SEED_ADDRESSES_MAX` addresses that a starting node can contact to join the cluster. The
     /// first node of each region comes first. A joining node needs to reach only one address.
-    fn seeds(&self) -> Vec<&str> {
+    fn seed_addresses(&self) -> Vec<&str> {
         let is_first =
             |index: usize| self.nodes[..index].iter().all(|node| node.region != self.nodes[index].region);
         let (first, others): (Vec<usize>, Vec<usize>) =
@@ -70,7 +70,7 @@ impl ClusterSpec {
         first
             .into_iter()
             .chain(others)
-            .take(SEEDS_MAX)
+            .take(SEED_ADDRESSES_MAX)
             .map(|index| self.nodes[index].address.as_str())
             .collect()
     }
@@ -113,7 +113,7 @@ pub(crate) fn run(args: &PrepareArgs, output: &Output) -> Result<(), CliError> {
         None => ClusterSpec { cluster_id: cluster_id_from_dir(args)?, nodes: Vec::new() },
     };
     cluster.add_nodes(&added).map_err(CliError::Usage)?;
-    cluster_dir.write(&cluster, &added, args)?;
+    cluster_dir.write_cluster_files(&cluster, &added, args)?;
 
     let dir = args.dir.display();
     let written = if args.renew { &cluster.nodes } else { &added };
@@ -128,7 +128,7 @@ pub(crate) fn run(args: &PrepareArgs, output: &Output) -> Result<(), CliError> {
             "  sojourn context add {id} --ca {dir}/clients/operator/ca.pem --cert {dir}/clients/operator/client.pem \
              --key {dir}/clients/operator/client.key --endpoints {endpoints}",
             id = cluster.cluster_id,
-            endpoints = cluster.seeds().join(","),
+            endpoints = cluster.seed_addresses().join(","),
         ));
         output.print_line("  sojourn status");
     }
@@ -139,10 +139,13 @@ pub(crate) fn run(args: &PrepareArgs, output: &Output) -> Result<(), CliError> {
 /// Derives the cluster ID from the name of the output directory, creating the directory if necessary.
 fn cluster_id_from_dir(args: &PrepareArgs) -> Result<String, CliError> {
     fs::create_dir_all(&args.dir)
-        .map_err(|error| CliError::file_io("cannot create directory", &args.dir, error))?;
+        .map_err(|error| CliError::from_file_error("cannot create directory", &args.dir, error))?;
     // Resolve the path, so that an argument such as `.` yields the directory's real name.
-    let dir = args.dir.canonicalize().map_err(|error| CliError::file_io("cannot open", &args.dir, error))?;
-    let name = dir.file_name().and_then(|name| name.to_str()).filter(|name| valid_name(name));
+    let dir = args
+        .dir
+        .canonicalize()
+        .map_err(|error| CliError::from_file_error("cannot open", &args.dir, error))?;
+    let name = dir.file_name().and_then(|name| name.to_str()).filter(|name| is_valid_name(name));
     name.map(str::to_owned).ok_or_else(|| {
         let message =
             "the directory name becomes the cluster ID, so it must be 1 to 64 characters from [a-z0-9_.-]";
@@ -178,7 +181,7 @@ mod tests {
         let mut cluster = ClusterSpec { cluster_id: "prod".into(), nodes: Vec::new() };
         let nodes = ["eu/a=a", "eu/b=b", "us/c=c", "ap/d=d", "ap/e=e", "ap/f=f"].map(node);
         cluster.add_nodes(&nodes).unwrap();
-        assert_eq!(cluster.seeds(), ["a:7001", "c:7001", "d:7001", "b:7001", "e:7001"]);
+        assert_eq!(cluster.seed_addresses(), ["a:7001", "c:7001", "d:7001", "b:7001", "e:7001"]);
         cluster.add_nodes(&nodes[..1]).unwrap_err();
     }
 }

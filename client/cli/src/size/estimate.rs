@@ -5,13 +5,13 @@
 pub(super) const REPLICAS_PER_REGION: u64 = 3;
 
 /// The CPU time that a node spends on one read, in microseconds.
-const READ_CPU_US: f64 = 10.5;
+const CPU_US_PER_READ: f64 = 10.5;
 
 /// The CPU time of one write on the node that accepts it, in microseconds.
-const WRITE_CPU_US: f64 = 13.1;
+const CPU_US_PER_ACCEPTED_WRITE: f64 = 13.1;
 
 /// The CPU time that a replica spends applying one write that another node accepted, in microseconds.
-const APPLY_CPU_US: f64 = 17.2;
+const CPU_US_PER_REPLICATED_WRITE: f64 = 17.2;
 
 /// The cache memory used by a logged-in session and the record of its user, excluding attribute names and
 /// values.
@@ -22,52 +22,52 @@ const SESSION_DISK_OVERHEAD_BYTES: u64 = 823;
 
 /// The bytes sent to each other region to replicate one write, excluding the changed data. It assumes that
 /// writes are not batched.
-const WRITE_WAN_OVERHEAD_BYTES: u64 = 106;
+const WAN_OVERHEAD_BYTES_PER_WRITE: u64 = 106;
 
 /// The highest acceptable CPU utilization of a node while another node in its region is down.
 const CPU_UTILIZATION_MAX: f64 = 0.6;
 
 /// The memory that a node needs for purposes other than sessions. Half of the remaining memory is available
 /// for the cache.
-const RESERVED_MEMORY_BYTES: u64 = 256 << 20;
+const NON_SESSION_MEMORY_BYTES: u64 = 256 << 20;
 
 /// The number of copies of the data that must fit on disk. Compaction writes a new copy before it frees the
 /// old one.
-const DISK_COPIES: u64 = 2;
+const DATA_COPIES_ON_DISK: u64 = 2;
 
 /// The default size of the replication log on disk.
-const LOG_BYTES: u64 = 256 << 20;
+const REPLICATION_LOG_DISK_BYTES: u64 = 256 << 20;
 
 /// The largest number of nodes per region that an estimate considers.
-const NODES_MAX: u64 = 1_000;
+const NODES_PER_REGION_MAX: u64 = 1_000;
 
 /// The data volume and request rates that a cluster must handle.
 pub(super) struct ExpectedWorkload {
-    pub(super) sessions: u64,
-    pub(super) session_bytes: u64,
+    pub(super) session_count: u64,
+    pub(super) bytes_per_session: u64,
     /// Reads per second in each region.
     pub(super) reads_per_s: u64,
     /// Writes per second in each region.
     pub(super) writes_per_s: u64,
-    pub(super) write_bytes: u64,
-    pub(super) regions: u64,
+    pub(super) changed_bytes_per_write: u64,
+    pub(super) region_count: u64,
 }
 
 /// The hardware of one node.
 pub(super) struct MachineSpec {
-    pub(super) cores: u64,
+    pub(super) cpu_cores: u64,
     pub(super) memory_bytes: u64,
 }
 
 /// The estimated number of nodes and resource usage for each region.
 #[derive(Debug, PartialEq)]
 pub(super) struct SizingEstimate {
-    pub(super) nodes: u64,
+    pub(super) nodes_per_region: u64,
     /// The CPU utilization of each node while one node of the region is down, as a fraction of its cores.
-    pub(super) cpu_utilization: f64,
+    pub(super) cpu_utilization_with_one_node_down: f64,
     /// The cache memory that each node needs for sessions, in bytes.
-    pub(super) cache_bytes: u64,
-    pub(super) disk_bytes: u64,
+    pub(super) cache_bytes_per_node: u64,
+    pub(super) disk_bytes_per_node: u64,
     /// The traffic from one region to all other regions combined, in bytes per second.
     pub(super) wan_bytes_per_s: u64,
 }
@@ -78,38 +78,46 @@ pub(super) fn estimate_smallest_cluster(
     workload: &ExpectedWorkload,
     machine: &MachineSpec,
 ) -> Option<SizingEstimate> {
-    let record_bytes_max = machine.memory_bytes.saturating_sub(RESERVED_MEMORY_BYTES) / 2;
+    let record_bytes_max = machine.memory_bytes.saturating_sub(NON_SESSION_MEMORY_BYTES) / 2;
     let fits = |plan: &SizingEstimate| {
-        plan.cpu_utilization <= CPU_UTILIZATION_MAX && plan.cache_bytes <= record_bytes_max
+        plan.cpu_utilization_with_one_node_down <= CPU_UTILIZATION_MAX
+            && plan.cache_bytes_per_node <= record_bytes_max
     };
-    (REPLICAS_PER_REGION..=NODES_MAX)
+    (REPLICAS_PER_REGION..=NODES_PER_REGION_MAX)
         .map(|nodes| estimate_for_node_count(nodes, workload, machine))
         .find(fits)
 }
 
-fn estimate_for_node_count(nodes: u64, workload: &ExpectedWorkload, machine: &MachineSpec) -> SizingEstimate {
+fn estimate_for_node_count(
+    nodes_per_region: u64,
+    workload: &ExpectedWorkload,
+    machine: &MachineSpec,
+) -> SizingEstimate {
     // All regions have the same write rate, so a region's replicas apply every region's writes. Subtract the
     // replica that accepts each local write, which `CPU_US_PER_ACCEPTED_WRITE` covers.
-    let applied = workload.writes_per_s as f64 * (workload.regions * REPLICAS_PER_REGION - 1) as f64;
-    let cpu_us = workload.reads_per_s as f64 * READ_CPU_US
-        + workload.writes_per_s as f64 * WRITE_CPU_US
-        + applied * APPLY_CPU_US;
+    let applied = workload.writes_per_s as f64 * (workload.region_count * REPLICAS_PER_REGION - 1) as f64;
+    let cpu_us = workload.reads_per_s as f64 * CPU_US_PER_READ
+        + workload.writes_per_s as f64 * CPU_US_PER_ACCEPTED_WRITE
+        + applied * CPU_US_PER_REPLICATED_WRITE;
     let bytes_per_node = |overhead_bytes: u64| {
-        let region_bytes = u128::from(workload.sessions)
-            * u128::from(workload.session_bytes.saturating_add(overhead_bytes))
+        let region_bytes = u128::from(workload.session_count)
+            * u128::from(workload.bytes_per_session.saturating_add(overhead_bytes))
             * u128::from(REPLICAS_PER_REGION);
-        u64::try_from(region_bytes.div_ceil(nodes.into())).unwrap_or(u64::MAX)
+        u64::try_from(region_bytes.div_ceil(nodes_per_region.into())).unwrap_or(u64::MAX)
     };
-    let wan =
-        workload.writes_per_s.saturating_mul(workload.write_bytes.saturating_add(WRITE_WAN_OVERHEAD_BYTES));
+    let wan = workload
+        .writes_per_s
+        .saturating_mul(workload.changed_bytes_per_write.saturating_add(WAN_OVERHEAD_BYTES_PER_WRITE));
     SizingEstimate {
-        nodes,
-        cpu_utilization: cpu_us / 1e6 / ((nodes - 1) * machine.cores) as f64,
-        cache_bytes: bytes_per_node(SESSION_MEMORY_OVERHEAD_BYTES),
-        disk_bytes: bytes_per_node(SESSION_DISK_OVERHEAD_BYTES)
-            .saturating_mul(DISK_COPIES)
-            .saturating_add(LOG_BYTES),
-        wan_bytes_per_s: wan.saturating_mul(workload.regions - 1),
+        nodes_per_region,
+        cpu_utilization_with_one_node_down: cpu_us
+            / 1e6
+            / ((nodes_per_region - 1) * machine.cpu_cores) as f64,
+        cache_bytes_per_node: bytes_per_node(SESSION_MEMORY_OVERHEAD_BYTES),
+        disk_bytes_per_node: bytes_per_node(SESSION_DISK_OVERHEAD_BYTES)
+            .saturating_mul(DATA_COPIES_ON_DISK)
+            .saturating_add(REPLICATION_LOG_DISK_BYTES),
+        wan_bytes_per_s: wan.saturating_mul(workload.region_count - 1),
     }
 }
 
@@ -117,30 +125,36 @@ fn estimate_for_node_count(nodes: u64, workload: &ExpectedWorkload, machine: &Ma
 mod tests {
     use super::*;
 
-    const MACHINE: MachineSpec = MachineSpec { cores: 4, memory_bytes: 16 << 30 };
+    const MACHINE: MachineSpec = MachineSpec { cpu_cores: 4, memory_bytes: 16 << 30 };
 
-    fn three_region_workload(sessions: u64, reads_per_s: u64, writes_per_s: u64) -> ExpectedWorkload {
+    fn three_region_workload(session_count: u64, reads_per_s: u64, writes_per_s: u64) -> ExpectedWorkload {
         ExpectedWorkload {
-            sessions,
-            session_bytes: 512,
+            session_count,
+            bytes_per_session: 512,
             reads_per_s,
             writes_per_s,
-            write_bytes: 20,
-            regions: 3,
+            changed_bytes_per_write: 20,
+            region_count: 3,
         }
     }
 
     #[test]
     fn node_count_is_set_by_replicas_memory_or_cpu() {
         let small = estimate_smallest_cluster(&three_region_workload(100_000, 1_000, 100), &MACHINE).unwrap();
-        assert_eq!((small.nodes, small.cache_bytes), (3, 100_000 * 906));
+        assert_eq!((small.nodes_per_region, small.cache_bytes_per_node), (3, 100_000 * 906));
         assert_eq!(small.wan_bytes_per_s, 100 * 126 * 2);
         let by_memory =
             estimate_smallest_cluster(&three_region_workload(100_000_000, 1_000, 100), &MACHINE).unwrap();
-        assert!(by_memory.nodes > 20 && by_memory.cache_bytes <= 8 << 30, "{by_memory:?}");
+        assert!(
+            by_memory.nodes_per_region > 20 && by_memory.cache_bytes_per_node <= 8 << 30,
+            "{by_memory:?}"
+        );
         let by_cpu =
             estimate_smallest_cluster(&three_region_workload(100_000, 1_000_000, 100), &MACHINE).unwrap();
-        assert!(by_cpu.nodes > 5 && by_cpu.cpu_utilization <= 0.6, "{by_cpu:?}");
+        assert!(
+            by_cpu.nodes_per_region > 5 && by_cpu.cpu_utilization_with_one_node_down <= 0.6,
+            "{by_cpu:?}"
+        );
     }
 
     #[test]
@@ -152,7 +166,7 @@ mod tests {
         assert_eq!(
             estimate_smallest_cluster(
                 &three_region_workload(1, 1, 1),
-                &MachineSpec { cores: 1, memory_bytes: 0 }
+                &MachineSpec { cpu_cores: 1, memory_bytes: 0 }
             ),
             None
         );
@@ -167,8 +181,11 @@ mod tests {
             .filter_map(|row| row[1].split(' ').next()?.parse().ok())
             .collect();
         let byte_costs =
-            [SESSION_MEMORY_OVERHEAD_BYTES, SESSION_DISK_OVERHEAD_BYTES, WRITE_WAN_OVERHEAD_BYTES]
+            [SESSION_MEMORY_OVERHEAD_BYTES, SESSION_DISK_OVERHEAD_BYTES, WAN_OVERHEAD_BYTES_PER_WRITE]
                 .map(|bytes| bytes as f64);
-        assert_eq!(documented, [[READ_CPU_US, WRITE_CPU_US, APPLY_CPU_US], byte_costs].concat());
+        assert_eq!(
+            documented,
+            [[CPU_US_PER_READ, CPU_US_PER_ACCEPTED_WRITE, CPU_US_PER_REPLICATED_WRITE], byte_costs].concat()
+        );
     }
 }

@@ -4,7 +4,7 @@ mod estimate;
 
 use serde_json::json;
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::output::{Output, Table, human_bytes};
+use sojourn_toolkit::output::{Output, Table, format_byte_size};
 
 use self::estimate::{
     ExpectedWorkload, MachineSpec, REPLICAS_PER_REGION, SizingEstimate, estimate_smallest_cluster,
@@ -12,56 +12,75 @@ use self::estimate::{
 use super::args::SizeArgs;
 
 /// The assumed time between two reads of a session, in seconds, if `--reads` is not given.
-const SECONDS_PER_READ: u64 = 10;
+const SECONDS_BETWEEN_SESSION_READS_DEFAULT: u64 = 10;
 
 /// The assumed ratio of reads to writes, if `--writes` is not given.
-const READS_PER_WRITE: u64 = 10;
+const READS_PER_WRITE_DEFAULT: u64 = 10;
 
 /// Prints how many nodes each region needs for a workload, and their estimated resource usage.
 pub(crate) fn run(args: &SizeArgs, output: &Output) -> Result<(), CliError> {
-    let regions = u64::from(args.regions);
-    let reads_per_s = args.reads.unwrap_or((args.sessions / regions).div_ceil(SECONDS_PER_READ));
+    let region_count = u64::from(args.regions);
+    let reads_per_s =
+        args.reads.unwrap_or((args.sessions / region_count).div_ceil(SECONDS_BETWEEN_SESSION_READS_DEFAULT));
     let workload = ExpectedWorkload {
-        sessions: args.sessions,
-        session_bytes: args.session_bytes,
+        session_count: args.sessions,
+        bytes_per_session: args.session_bytes,
         reads_per_s,
-        writes_per_s: args.writes.unwrap_or(reads_per_s.div_ceil(READS_PER_WRITE)),
-        write_bytes: args.write_bytes,
-        regions,
+        writes_per_s: args.writes.unwrap_or(reads_per_s.div_ceil(READS_PER_WRITE_DEFAULT)),
+        changed_bytes_per_write: args.write_bytes,
+        region_count,
     };
-    let machine = MachineSpec { cores: args.cores.into(), memory_bytes: args.memory };
-    let plan = estimate_smallest_cluster(&workload, &machine).ok_or_else(|| {
-        CliError::Failed(
+    let machine = MachineSpec { cpu_cores: args.cores.into(), memory_bytes: args.memory };
+    let estimate = estimate_smallest_cluster(&workload, &machine).ok_or_else(|| {
+        CliError::Other(
             "this workload needs more than 1,000 such machines per region; choose larger machines".to_owned(),
         )
     })?;
-    output.print_table(&estimate_table(&plan, &workload, &machine));
-    let SizingEstimate { nodes, cpu_utilization, cache_bytes, disk_bytes, wan_bytes_per_s } = plan;
+    output.print_table(&build_estimate_table(&estimate, &workload, &machine));
+    let SizingEstimate {
+        nodes_per_region,
+        cpu_utilization_with_one_node_down,
+        cache_bytes_per_node,
+        disk_bytes_per_node,
+        wan_bytes_per_s,
+    } = estimate;
     output.print_json(&json!({
-        "nodes_per_region": nodes,
-        "cpu_if_one_is_lost": (cpu_utilization * 1_000.0).round() / 1_000.0,
-        "record_bytes_per_node": cache_bytes,
-        "disk_bytes_per_node": disk_bytes,
+        "nodes_per_region": nodes_per_region,
+        "cpu_if_one_is_lost": (cpu_utilization_with_one_node_down * 1_000.0).round() / 1_000.0,
+        "record_bytes_per_node": cache_bytes_per_node,
+        "disk_bytes_per_node": disk_bytes_per_node,
         "wan_bytes_per_second_and_region": wan_bytes_per_s,
     }));
     Ok(())
 }
 
-fn estimate_table(plan: &SizingEstimate, workload: &ExpectedWorkload, machine: &MachineSpec) -> Table {
+fn build_estimate_table(
+    estimate: &SizingEstimate,
+    workload: &ExpectedWorkload,
+    machine: &MachineSpec,
+) -> Table {
     let mut table = Table::new(["PER REGION", "", ""]);
-    let machines = format!("{} cores, {} each", machine.cores, human_bytes(machine.memory_bytes));
-    table.add_row(["nodes".to_owned(), plan.nodes.to_string(), machines]);
+    let machines = format!("{} cores, {} each", machine.cpu_cores, format_byte_size(machine.memory_bytes));
+    table.add_row(["nodes".to_owned(), estimate.nodes_per_region.to_string(), machines]);
     let cpu_note = format!(
         "at {} reads and {} writes per second, with one node down",
         workload.reads_per_s, workload.writes_per_s
     );
-    table.add_row(["CPU per node".to_owned(), format!("{:.0}%", plan.cpu_utilization * 100.0), cpu_note]);
+    table.add_row([
+        "CPU per node".to_owned(),
+        format!("{:.0}%", estimate.cpu_utilization_with_one_node_down * 100.0),
+        cpu_note,
+    ]);
     let cache_note =
         format!("with {REPLICAS_PER_REGION} replicas per region; a node needs about twice this much RAM");
-    table.add_row(["cache per node".to_owned(), human_bytes(plan.cache_bytes), cache_note]);
+    table.add_row(["cache per node".to_owned(), format_byte_size(estimate.cache_bytes_per_node), cache_note]);
     let disk = "including the log and headroom for compaction".to_owned();
-    table.add_row(["disk per node".to_owned(), human_bytes(plan.disk_bytes), disk]);
+    table.add_row(["disk per node".to_owned(), format_byte_size(estimate.disk_bytes_per_node), disk]);
     let wan_note = "upper bound, sent to all other regions combined".to_owned();
-    table.add_row(["WAN traffic".to_owned(), format!("{}/s", human_bytes(plan.wan_bytes_per_s)), wan_note]);
+    table.add_row([
+        "WAN traffic".to_owned(),
+        format!("{}/s", format_byte_size(estimate.wan_bytes_per_s)),
+        wan_note,
+    ]);
     table
 }

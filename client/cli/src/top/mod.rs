@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use self::rates::{ClusterSample, SampleHistory};
 
 /// The time between two polls of the nodes' status.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+const STATUS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timeout of each status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,27 +32,27 @@ pub(crate) async fn run(location: &ClusterLocation, output: &Output) -> Result<(
         return Err(CliError::Usage(message.to_owned()));
     }
     // Poll once before taking over the terminal, so that argument and connection errors are printed normally.
-    let views = fetch_member_views(location, STATUS_TIMEOUT, false).await?;
-    let (sender, samples) = watch::channel(ClusterSample { taken_at: host::now(), views });
+    let node_views = fetch_member_views(location, STATUS_TIMEOUT, false).await?;
+    let (sender, samples) = watch::channel(ClusterSample { taken_at: host::now(), node_views });
     let polling = async {
         loop {
-            tokio::time::sleep(REFRESH_INTERVAL).await;
+            tokio::time::sleep(STATUS_POLL_INTERVAL).await;
             // If a poll fails, the last sample stays on the screen and is eventually marked as stale.
-            if let Ok(views) = fetch_member_views(location, STATUS_TIMEOUT, false).await {
-                sender.send_replace(ClusterSample { taken_at: host::now(), views });
+            if let Ok(node_views) = fetch_member_views(location, STATUS_TIMEOUT, false).await {
+                sender.send_replace(ClusterSample { taken_at: host::now(), node_views });
             }
         }
     };
-    let mut terminal =
-        ratatui::try_init().map_err(|error| CliError::io("cannot initialize the terminal", error))?;
+    let mut terminal = ratatui::try_init()
+        .map_err(|error| CliError::from_io_error("cannot initialize the terminal", error))?;
     let screen = tokio::task::spawn_blocking(move || run_ui_loop(&mut terminal, samples));
     let outcome = tokio::select! {
         ended = screen => ended,
         () = polling => Ok(Ok(())),
     };
     ratatui::restore();
-    let outcome = outcome.map_err(|error| CliError::Failed(error.to_string()))?;
-    outcome.map_err(|error| CliError::io("cannot draw to the terminal", error))
+    let outcome = outcome.map_err(|error| CliError::Other(error.to_string()))?;
+    outcome.map_err(|error| CliError::from_io_error("cannot draw to the terminal", error))
 }
 
 /// Draws the dashboard and handles key presses until the user quits. It runs on a blocking thread, because
@@ -66,7 +66,7 @@ fn run_ui_loop(
     history.add_sample(samples.borrow_and_update().clone());
     loop {
         let now = host::now();
-        terminal.draw(|frame| screen::draw(frame, &history, now, &mut table))?;
+        terminal.draw(|frame| screen::draw_dashboard(frame, &history, now, &mut table))?;
         if event::poll(REDRAW_INTERVAL)?
             && let Event::Key(key) = event::read()?
             && key.kind == KeyEventKind::Press

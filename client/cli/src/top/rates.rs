@@ -5,20 +5,20 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use sojourn_client::cluster_types::{CallDurations, GetStatusResponse};
-use sojourn_toolkit::cluster::NodeView;
+use sojourn_toolkit::cluster::NodeStatusView;
 use tokio::time::Instant;
 
 /// The number of recent status samples to keep. Rates are computed between the oldest and the newest sample.
-const SAMPLES_MAX: usize = 6;
+const RETAINED_SAMPLES_MAX: usize = 6;
 
 /// The method names that count as reads in a node's request statistics.
-const READ_METHODS: [&str; 2] = ["get", "batch_get"];
+const READ_METHOD_NAMES: [&str; 2] = ["get", "batch_get"];
 
 /// The status of all nodes at one point in time.
 #[derive(Clone)]
 pub(super) struct ClusterSample {
     pub(super) taken_at: Instant,
-    pub(super) views: Vec<NodeView>,
+    pub(super) node_views: Vec<NodeStatusView>,
 }
 
 /// A sliding window of the most recent status samples of the cluster.
@@ -30,8 +30,8 @@ pub(super) struct SampleHistory {
 /// The recent request rates, traffic and CPU usage of a node or of the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct LoadStats {
-    pub(super) reads: RequestHistogram,
-    pub(super) writes: RequestHistogram,
+    pub(super) read_histogram: RequestHistogram,
+    pub(super) write_histogram: RequestHistogram,
     /// Failed requests per second.
     pub(super) errors_per_s: f64,
     /// Bytes sent to other regions per second.
@@ -44,33 +44,40 @@ pub(super) struct LoadStats {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct RequestHistogram {
     /// Requests per second.
-    pub(super) rate_per_s: f64,
-    bucket_counts: Vec<u64>,
-    bucket_bounds_us: Vec<u64>,
+    pub(super) requests_per_s: f64,
+    latency_bucket_counts: Vec<u64>,
+    latency_bucket_upper_bounds_us: Vec<u64>,
 }
 
 impl RequestHistogram {
     fn merge(&mut self, other: &Self) {
-        self.rate_per_s += other.rate_per_s;
-        self.bucket_counts.resize(self.bucket_counts.len().max(other.bucket_counts.len()), 0);
-        self.bucket_counts.iter_mut().zip(&other.bucket_counts).for_each(|(total, count)| *total += count);
-        if self.bucket_bounds_us.is_empty() {
-            self.bucket_bounds_us.clone_from(&other.bucket_bounds_us);
+        self.requests_per_s += other.requests_per_s;
+        self.latency_bucket_counts
+            .resize(self.latency_bucket_counts.len().max(other.latency_bucket_counts.len()), 0);
+        self.latency_bucket_counts
+            .iter_mut()
+            .zip(&other.latency_bucket_counts)
+            .for_each(|(total, count)| *total += count);
+        if self.latency_bucket_upper_bounds_us.is_empty() {
+            self.latency_bucket_upper_bounds_us.clone_from(&other.latency_bucket_upper_bounds_us);
         }
     }
 
     /// Returns the upper bound of the bucket that contains the 99th percentile latency, or `None` if there
     /// were no requests.
     pub(super) fn p99_latency(&self) -> Option<Duration> {
-        let total: u64 = self.bucket_counts.iter().sum();
+        let total: u64 = self.latency_bucket_counts.iter().sum();
         let mut remaining = total - total / 100;
-        let bucket_index = self.bucket_counts.iter().position(|count| {
+        let bucket_index = self.latency_bucket_counts.iter().position(|count| {
             remaining = remaining.saturating_sub(*count);
             remaining == 0
         })?;
         // The last bucket has no upper bound, so use the bound of the previous bucket.
-        let bound =
-            self.bucket_bounds_us.get(bucket_index).or(self.bucket_bounds_us.last()).filter(|_| total > 0)?;
+        let bound = self
+            .latency_bucket_upper_bounds_us
+            .get(bucket_index)
+            .or(self.latency_bucket_upper_bounds_us.last())
+            .filter(|_| total > 0)?;
         Some(Duration::from_micros(*bound))
     }
 }
@@ -78,8 +85,8 @@ impl RequestHistogram {
 impl LoadStats {
     /// Adds another node's rates to these rates. The CPU utilization becomes the higher of the two values.
     pub(super) fn merge(&mut self, other: &Self) {
-        self.reads.merge(&other.reads);
-        self.writes.merge(&other.writes);
+        self.read_histogram.merge(&other.read_histogram);
+        self.write_histogram.merge(&other.write_histogram);
         self.errors_per_s += other.errors_per_s;
         self.wan_bytes_per_s += other.wan_bytes_per_s;
         self.cpu_utilization = self.cpu_utilization.max(other.cpu_utilization);
@@ -89,28 +96,30 @@ impl LoadStats {
         let seconds = interval.as_secs_f64().max(1e-3);
         let calls = |is_included: fn(&CallDurations) -> bool| {
             let mut calls = RequestHistogram {
-                bucket_bounds_us: after.duration_bounds_us.clone(),
+                latency_bucket_upper_bounds_us: after.duration_bounds_us.clone(),
                 ..RequestHistogram::default()
             };
             for now in after.calls.iter().filter(|calls| is_included(calls)) {
                 let same = |it: &&CallDurations| (&it.method, it.succeeded) == (&now.method, now.succeeded);
                 let then = before.calls.iter().find(same).map_or(&[][..], |it| &it.counts);
                 let then = then.iter().copied().chain(std::iter::repeat(0));
-                calls.bucket_counts.resize(calls.bucket_counts.len().max(now.counts.len()), 0);
-                for ((sum, now), then) in calls.bucket_counts.iter_mut().zip(&now.counts).zip(then) {
+                calls
+                    .latency_bucket_counts
+                    .resize(calls.latency_bucket_counts.len().max(now.counts.len()), 0);
+                for ((sum, now), then) in calls.latency_bucket_counts.iter_mut().zip(&now.counts).zip(then) {
                     *sum += now.saturating_sub(then);
                 }
             }
-            calls.rate_per_s = calls.bucket_counts.iter().sum::<u64>() as f64 / seconds;
+            calls.requests_per_s = calls.latency_bucket_counts.iter().sum::<u64>() as f64 / seconds;
             calls
         };
         let rate_per_s = |counter: fn(&GetStatusResponse) -> u64| {
             counter(after).saturating_sub(counter(before)) as f64 / seconds
         };
         Self {
-            reads: calls(|it| it.succeeded && READ_METHODS.contains(&it.method.as_str())),
-            writes: calls(|it| it.succeeded && !READ_METHODS.contains(&it.method.as_str())),
-            errors_per_s: calls(|it| !it.succeeded).rate_per_s,
+            read_histogram: calls(|it| it.succeeded && READ_METHOD_NAMES.contains(&it.method.as_str())),
+            write_histogram: calls(|it| it.succeeded && !READ_METHOD_NAMES.contains(&it.method.as_str())),
+            errors_per_s: calls(|it| !it.succeeded).requests_per_s,
             wan_bytes_per_s: rate_per_s(|status| status.wan_sent_bytes_total),
             cpu_utilization: rate_per_s(|status| status.cpu_us_total) / 1e6 / f64::from(after.cores.max(1)),
         }
@@ -119,7 +128,7 @@ impl LoadStats {
 
 impl SampleHistory {
     pub(super) fn add_sample(&mut self, sample: ClusterSample) {
-        if self.samples.len() == SAMPLES_MAX {
+        if self.samples.len() == RETAINED_SAMPLES_MAX {
             self.samples.pop_front();
         }
         self.samples.push_back(sample);
@@ -133,7 +142,7 @@ impl SampleHistory {
     /// node is missing from the latest sample, or has only one sample since it started.
     pub(super) fn node_load(&self, node: &str) -> Option<LoadStats> {
         let status_in = |sample: &ClusterSample| {
-            let view = sample.views.iter().find(|view| view.node.name == node)?;
+            let view = sample.node_views.iter().find(|view| view.node.name == node)?;
             Some((sample.taken_at, view.status.as_ref().ok()?.clone()))
         };
         let (at, after) = status_in(self.samples.back()?)?;
@@ -154,7 +163,7 @@ pub(super) mod tests {
 
     /// Builds the view of a node that has been up for `seconds`, and has served 10 reads and 1 failed write
     /// per second.
-    pub(in crate::top) fn busy_node_view(name: &str, seconds: u64) -> NodeView {
+    pub(in crate::top) fn busy_node_view(name: &str, seconds: u64) -> NodeStatusView {
         let calls = |method: &str, succeeded, counts| CallDurations {
             method: method.into(),
             succeeded,
@@ -175,7 +184,7 @@ pub(super) mod tests {
             ..GetStatusResponse::default()
         };
         let node = NodeEntry { name: name.into(), region: "eu".into(), address: "127.0.0.1:7001".into() };
-        NodeView { node, is_voter: false, status: Ok(status) }
+        NodeStatusView { node, is_voter: false, status: Ok(status) }
     }
 
     #[test]
@@ -184,25 +193,30 @@ pub(super) mod tests {
         let mut history = SampleHistory::default();
         let sample = |second: u64, up: u64| ClusterSample {
             taken_at: start + Duration::from_secs(second),
-            views: vec![busy_node_view("eu-1", up)],
+            node_views: vec![busy_node_view("eu-1", up)],
         };
         history.add_sample(sample(0, 100));
         assert_eq!(history.node_load("eu-1"), None, "one sample tells no rate");
         (1..20).for_each(|second| history.add_sample(sample(second, 100 + second)));
         let load = history.node_load("eu-1").unwrap();
         assert_eq!(
-            (load.reads.rate_per_s, load.writes.rate_per_s, load.errors_per_s, load.cpu_utilization),
+            (
+                load.read_histogram.requests_per_s,
+                load.write_histogram.requests_per_s,
+                load.errors_per_s,
+                load.cpu_utilization
+            ),
             (10.0, 0.0, 1.0, 0.25)
         );
-        assert_eq!(load.reads.p99_latency(), Some(Duration::from_millis(1)));
-        assert_eq!(load.writes.p99_latency(), None);
+        assert_eq!(load.read_histogram.p99_latency(), Some(Duration::from_millis(1)));
+        assert_eq!(load.write_histogram.p99_latency(), None);
         history.add_sample(sample(20, 1));
         assert_eq!(history.node_load("eu-1"), None, "what it counted before it restarted does not count");
         history.add_sample(sample(21, 2));
-        assert_eq!(history.node_load("eu-1").unwrap().reads.rate_per_s, 10.0);
+        assert_eq!(history.node_load("eu-1").unwrap().read_histogram.requests_per_s, 10.0);
         let mut both = load.clone();
         both.merge(&load);
-        assert_eq!((both.reads.rate_per_s, both.cpu_utilization), (20.0, 0.25));
-        assert_eq!(both.reads.p99_latency(), load.reads.p99_latency());
+        assert_eq!((both.read_histogram.requests_per_s, both.cpu_utilization), (20.0, 0.25));
+        assert_eq!(both.read_histogram.p99_latency(), load.read_histogram.p99_latency());
     }
 }

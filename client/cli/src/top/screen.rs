@@ -7,33 +7,38 @@ use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::Line;
 use ratatui::widgets::{Paragraph, Row, Table, TableState, Wrap};
-use sojourn_toolkit::cluster::NodeView;
+use sojourn_toolkit::cluster::NodeStatusView;
 use sojourn_toolkit::host;
-use sojourn_toolkit::output::{escape_for_terminal, human_bytes};
+use sojourn_toolkit::output::{escape_for_terminal, format_byte_size};
 use tokio::time::Instant;
 
-use super::REFRESH_INTERVAL;
+use super::STATUS_POLL_INTERVAL;
 use super::rates::{ClusterSample, LoadStats, RequestHistogram, SampleHistory};
-use crate::doctor::diagnose;
-use crate::time_format::human_duration;
+use crate::doctor::diagnose_cluster;
+use crate::time_format::format_duration_ms;
 
 /// The number of status poll intervals without a response after which the dashboard marks its data as stale.
-const STALE_AFTER_REFRESHES: u32 = 5;
+const MISSED_POLLS_BEFORE_STALE: u32 = 5;
 
-const COLUMNS: [&str; 11] =
+const COLUMN_HEADINGS: [&str; 11] =
     ["NODE", "STATE", "SESSIONS", "READS/S", "P99", "WRITES/S", "P99", "CPU", "MEMORY", "DISK", "LAG"];
 
 /// Minimum column widths that fit typical values, so that the columns do not jump between refreshes.
-const MIN_WIDTHS: [usize; COLUMNS.len()] = [0, 0, 0, 0, 6, 0, 6, 4, 9, 9, 6];
+const COLUMN_WIDTHS_MIN: [usize; COLUMN_HEADINGS.len()] = [0, 0, 0, 0, 6, 0, 6, 4, 9, 9, 6];
 
 /// The columns that are dropped, in this order, until the table fits a narrow terminal. Otherwise all columns
 /// would be truncated.
 const OPTIONAL_COLUMNS: [&str; 3] = ["DISK", "MEMORY", "SESSIONS"];
 
 /// Draws the cluster summary, the node table and any health problems, from the latest status sample.
-pub(super) fn draw(frame: &mut Frame, history: &SampleHistory, now: Instant, table: &mut TableState) {
+pub(super) fn draw_dashboard(
+    frame: &mut Frame,
+    history: &SampleHistory,
+    now: Instant,
+    table: &mut TableState,
+) {
     let Some(sample) = history.latest_sample() else { return };
-    let findings = finding_lines(sample, frame.area().width);
+    let findings = health_problem_lines(sample, frame.area().width);
     let heights = [
         Constraint::Length(3),
         Constraint::Min(4),
@@ -42,70 +47,75 @@ pub(super) fn draw(frame: &mut Frame, history: &SampleHistory, now: Instant, tab
     ];
     let [summary, nodes, below, keys] = Layout::vertical(heights).areas(frame.area());
     frame.render_widget(
-        Paragraph::new(summary_lines(history, sample, now, findings.is_empty())).wrap(Wrap { trim: true }),
+        Paragraph::new(cluster_summary_lines(history, sample, now, findings.is_empty()))
+            .wrap(Wrap { trim: true }),
         summary,
     );
-    draw_nodes(frame, nodes, history, sample, table);
+    draw_node_table(frame, nodes, history, sample, table);
     frame.render_widget(Paragraph::new(findings), below);
     frame.render_widget(Line::from("q: quit   ↑ ↓: scroll").style(Modifier::DIM), keys);
 }
 
-fn summary_lines(
+fn cluster_summary_lines(
     history: &SampleHistory,
     sample: &ClusterSample,
     now: Instant,
     is_healthy: bool,
 ) -> Vec<Line<'static>> {
     let mut total = LoadStats::default();
-    let loads = sample.views.iter().filter_map(|view| history.node_load(&view.node.name));
+    let loads = sample.node_views.iter().filter_map(|view| history.node_load(&view.node.name));
     loads.for_each(|load| total.merge(&load));
-    let ready = sample.views.iter().filter(|view| view.is_ready()).count();
-    let regions: BTreeSet<&str> = sample.views.iter().map(|view| view.node.region.as_str()).collect();
-    let state = format!("{ready} of {} nodes ready, {} regions", sample.views.len(), regions.len());
+    let ready = sample.node_views.iter().filter(|view| view.is_ready()).count();
+    let regions: BTreeSet<&str> = sample.node_views.iter().map(|view| view.node.region.as_str()).collect();
+    let state = format!("{ready} of {} nodes ready, {} regions", sample.node_views.len(), regions.len());
     let age = now.saturating_duration_since(sample.taken_at);
     let stale_notice = format!("; STALE: no response for {} s", age.as_secs());
-    let is_stale = age > REFRESH_INTERVAL * STALE_AFTER_REFRESHES;
+    let is_stale = age > STATUS_POLL_INTERVAL * MISSED_POLLS_BEFORE_STALE;
     let is_ok = is_healthy && !is_stale;
     let first = Line::from(if is_stale { state + &stale_notice } else { state });
     vec![
         first.style(if is_ok { Color::Green } else { Color::Yellow }),
         Line::from(format!(
             "{:.0} reads/s (p99 {}), {:.0} writes/s (p99 {}), {:.0} errors/s",
-            total.reads.rate_per_s,
-            format_p99(&total.reads),
-            total.writes.rate_per_s,
-            format_p99(&total.writes),
+            total.read_histogram.requests_per_s,
+            format_p99(&total.read_histogram),
+            total.write_histogram.requests_per_s,
+            format_p99(&total.write_histogram),
             total.errors_per_s,
         )),
-        Line::from(format!("{}/s between regions", human_bytes(total.wan_bytes_per_s as u64))),
+        Line::from(format!("{}/s between regions", format_byte_size(total.wan_bytes_per_s as u64))),
     ]
 }
 
-fn draw_nodes(
+fn draw_node_table(
     frame: &mut Frame,
     area: Rect,
     history: &SampleHistory,
     sample: &ClusterSample,
     table: &mut TableState,
 ) {
-    let rows: Vec<_> =
-        sample.views.iter().map(|view| node_row_cells(view, history.node_load(&view.node.name))).collect();
+    let rows: Vec<_> = sample
+        .node_views
+        .iter()
+        .map(|view| node_row_cells(view, history.node_load(&view.node.name)))
+        .collect();
     let width = |column: usize| {
         let widest = rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-        u16::try_from(widest.max(COLUMNS[column].len()).max(MIN_WIDTHS[column])).unwrap_or(u16::MAX)
+        u16::try_from(widest.max(COLUMN_HEADINGS[column].len()).max(COLUMN_WIDTHS_MIN[column]))
+            .unwrap_or(u16::MAX)
     };
-    let mut shown: Vec<usize> = (0..COLUMNS.len()).collect();
+    let mut shown: Vec<usize> = (0..COLUMN_HEADINGS.len()).collect();
     for optional in OPTIONAL_COLUMNS {
         // Columns are one space apart.
         if shown.iter().map(|column| usize::from(width(*column)) + 1).sum::<usize>()
             > usize::from(area.width) + 1
         {
-            shown.retain(|column| COLUMNS[*column] != optional);
+            shown.retain(|column| COLUMN_HEADINGS[*column] != optional);
         }
     }
     let widths: Vec<Constraint> = shown.iter().map(|column| Constraint::Length(width(*column))).collect();
-    let header = Row::new(shown.iter().map(|column| COLUMNS[*column])).style(Modifier::BOLD);
-    let rows = sample.views.iter().zip(&rows).map(|(view, row)| {
+    let header = Row::new(shown.iter().map(|column| COLUMN_HEADINGS[*column])).style(Modifier::BOLD);
+    let rows = sample.node_views.iter().zip(&rows).map(|(view, row)| {
         let style = if view.is_ready() { Style::default() } else { Style::from(Color::Red) };
         Row::new(shown.iter().map(|column| row[*column].as_str())).style(style)
     });
@@ -113,11 +123,11 @@ fn draw_nodes(
     frame.render_stateful_widget(nodes, area, table);
 }
 
-fn node_row_cells(view: &NodeView, load: Option<LoadStats>) -> [String; COLUMNS.len()] {
+fn node_row_cells(view: &NodeStatusView, load: Option<LoadStats>) -> [String; COLUMN_HEADINGS.len()] {
     let name = view.node.name.clone();
-    let state = view.state_label().to_owned();
+    let state = view.readiness_label().to_owned();
     let Ok(status) = &view.status else {
-        let mut cells = [const { String::new() }; COLUMNS.len()];
+        let mut cells = [const { String::new() }; COLUMN_HEADINGS.len()];
         (cells[0], cells[1]) = (name, state);
         return cells;
     };
@@ -126,15 +136,15 @@ fn node_row_cells(view: &NodeView, load: Option<LoadStats>) -> [String; COLUMNS.
     [
         name,
         state,
-        view.live_sessions().map(|count| count.to_string()).unwrap_or_default(),
-        load_cell(&|load| format!("{:.0}", load.reads.rate_per_s)),
-        load_cell(&|load| format_p99(&load.reads)),
-        load_cell(&|load| format!("{:.0}", load.writes.rate_per_s)),
-        load_cell(&|load| format_p99(&load.writes)),
+        view.live_session_count().map(|count| count.to_string()).unwrap_or_default(),
+        load_cell(&|load| format!("{:.0}", load.read_histogram.requests_per_s)),
+        load_cell(&|load| format_p99(&load.read_histogram)),
+        load_cell(&|load| format!("{:.0}", load.write_histogram.requests_per_s)),
+        load_cell(&|load| format_p99(&load.write_histogram)),
         load_cell(&|load| format!("{:.0}%", load.cpu_utilization * 100.0)),
-        human_bytes(status.resident_bytes),
-        human_bytes(status.disk_bytes),
-        human_duration(view.lag_ms()),
+        format_byte_size(status.resident_bytes),
+        format_byte_size(status.disk_bytes),
+        format_duration_ms(view.highest_replication_lag_ms()),
     ]
 }
 
@@ -145,11 +155,11 @@ fn format_p99(requests: &RequestHistogram) -> String {
 }
 
 /// Returns the problems that `sojourn doctor` would report, wrapped to the terminal's width.
-fn finding_lines(sample: &ClusterSample, width: u16) -> Vec<Line<'static>> {
+fn health_problem_lines(sample: &ClusterSample, width: u16) -> Vec<Line<'static>> {
     let mut lines = Vec::new();
-    for finding in diagnose(&sample.views, host::unix_ms()) {
+    for finding in diagnose_cluster(&sample.node_views, host::now_unix_ms()) {
         let mut line = "✗".to_owned();
-        for word in escape_for_terminal(&finding.headline()).split(' ') {
+        for word in escape_for_terminal(&finding.summary_line()).split(' ') {
             if line.chars().count() + 1 + word.chars().count() > usize::from(width) {
                 lines.push(std::mem::replace(&mut line, " ".to_owned()));
             }
@@ -181,12 +191,12 @@ mod tests {
             let taken_at = start + Duration::from_secs(second);
             history.add_sample(ClusterSample {
                 taken_at,
-                views: vec![busy_node_view("eu-1", 100 + second), unreachable_node],
+                node_views: vec![busy_node_view("eu-1", 100 + second), unreachable_node],
             });
         }
         let render = |width, height, now| {
             let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
-            terminal.draw(|frame| draw(frame, &history, now, &mut TableState::default())).unwrap();
+            terminal.draw(|frame| draw_dashboard(frame, &history, now, &mut TableState::default())).unwrap();
             terminal.backend().to_string()
         };
         let wide = render(120, 12, start + Duration::from_secs(2));
@@ -210,11 +220,11 @@ mod tests {
             status.peers = vec![PeerStatus { lag_ms: 987, ..Default::default() }];
             history.add_sample(ClusterSample {
                 taken_at: start + Duration::from_secs(second),
-                views: vec![busy],
+                node_views: vec![busy],
             });
         }
         let mut terminal = Terminal::new(TestBackend::new(80, 24)).unwrap();
-        terminal.draw(|frame| draw(frame, &history, start, &mut TableState::default())).unwrap();
+        terminal.draw(|frame| draw_dashboard(frame, &history, start, &mut TableState::default())).unwrap();
         let screen = terminal.backend().to_string();
         for part in ["sojourn-eu-west-10 ready", " 12345678 123450 ", " 1 ms ", "WRITES/S", " 987 ms"] {
             assert!(screen.contains(part), "no {part:?} in\n{screen}");

@@ -7,23 +7,23 @@ use sojourn_proto::session::v1::BatchGetRequest;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
-use crate::client::node::NodePool;
+use crate::client::node::NodeConnectionPool;
 use crate::client::{ClientInner, RequestSettings};
 use crate::retry::AttemptError;
 use crate::runtime;
 
 /// The delay before each liveness probe of a node that is slow to respond. Each probe also times out after
 /// this duration.
-const PROBE_INTERVAL: Duration = Duration::from_millis(125);
+const LIVENESS_PROBE_INTERVAL: Duration = Duration::from_millis(125);
 
 impl ClientInner {
     /// Sends the request to `node`. If that node becomes unresponsive, also sends the request to the node
     /// that `second_node` returns. The first success or non-retryable error wins. The request must be safe to
     /// execute twice.
-    pub(super) async fn hedged_attempt(
+    pub(super) async fn attempt_with_hedging(
         &self,
-        node: &NodePool,
-        other: impl FnOnce() -> Option<Arc<NodePool>>,
+        node: &NodeConnectionPool,
+        second_node: impl FnOnce() -> Option<Arc<NodeConnectionPool>>,
         call: &Call,
         settings: RequestSettings,
     ) -> Result<Reply, AttemptError> {
@@ -34,8 +34,8 @@ impl ClientInner {
             outcome = &mut first => return outcome,
             () = self.wait_until_unresponsive(node) => {}
         }
-        let Some(other) = other() else { return first.await };
-        let second = self.attempt_at_node(&other, None, call, settings);
+        let Some(second_node) = second_node() else { return first.await };
+        let second = self.attempt_at_node(&second_node, None, call, settings);
         tokio::pin!(second);
         tokio::select! {
             outcome = &mut first => match outcome {
@@ -57,19 +57,19 @@ impl ClientInner {
     ///
     /// A slow request does not prove that the node is down, because the node may be looking the session up in
     /// other regions. The probe is an empty batch read, which a live node answers immediately.
-    async fn wait_until_unresponsive(&self, node: &NodePool) {
+    async fn wait_until_unresponsive(&self, node: &NodeConnectionPool) {
         loop {
-            tokio::time::sleep(PROBE_INTERVAL).await;
+            tokio::time::sleep(LIVENESS_PROBE_INTERVAL).await;
             let responses_before = node.response_count();
             let Some(pipeline) = node.next_pipeline() else { return };
             let empty_batch =
                 BatchGetRequest { namespace: "default".to_owned(), ..BatchGetRequest::default() };
-            let timeout_ms = u32::try_from(PROBE_INTERVAL.as_millis()).unwrap_or(u32::MAX);
+            let timeout_ms = u32::try_from(LIVENESS_PROBE_INTERVAL.as_millis()).unwrap_or(u32::MAX);
             let probe = pipeline.send_request(
                 Call::BatchGet(empty_batch),
                 None,
                 timeout_ms,
-                runtime::now() + PROBE_INTERVAL,
+                runtime::now() + LIVENESS_PROBE_INTERVAL,
             );
             if probe.await.is_err() && node.response_count() == responses_before {
                 return;

@@ -12,7 +12,7 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use tokio::time::Instant;
 
-use super::node::NodePool;
+use super::node::NodeConnectionPool;
 use super::routes::Routes;
 use super::{Client, ClientInner, RequestSettings};
 use crate::error::{Error, from_wire};
@@ -23,55 +23,55 @@ use crate::runtime;
 
 /// The maximum margin, in milliseconds, by which the timeout sent to a node is shorter than the client's own
 /// timeout. The margin lets the node's more informative error arrive before the client gives up.
-const RESPONSE_MARGIN_MS_MAX: u128 = 50;
+const NODE_TIMEOUT_MARGIN_MS_MAX: u128 = 50;
 
 /// A request and the failover state that it keeps between attempts.
 struct RoutedRequest<'c> {
-    inner: &'c ClientInner,
-    target: RouteTarget,
+    client: &'c ClientInner,
+    route_target: RouteTarget,
     request: Call,
     settings: RequestSettings,
     /// True if the request may be retried at another node, even when an earlier attempt may already have been
     /// applied.
-    can_retry_elsewhere: bool,
+    can_retry_at_another_node: bool,
     routes: Arc<Routes>,
     round_robin_offset: usize,
     /// The indexes in `routes` of the nodes that have already been tried.
-    tried_nodes: Vec<usize>,
+    tried_node_indexes: Vec<usize>,
     pinned_node: Option<PinnedNode>,
 }
 
 /// The node that must receive all retries of a write that may already have been applied. No other node knows
 /// the write's idempotency key, so another node would apply the write again.
 struct PinnedNode {
-    node: Arc<NodePool>,
+    node_pool: Arc<NodeConnectionPool>,
     /// The node's incarnation (a number that increases at each restart) when it received the write, if known.
-    incarnation: Option<u32>,
+    node_incarnation: Option<u32>,
 }
 
 impl Client {
     /// Sends a request to the preferred node for `target`, and retries or fails over if that node fails.
     pub(crate) async fn send_request(
         &self,
-        target: RouteTarget,
+        route_target: RouteTarget,
         request: Call,
         settings: RequestSettings,
     ) -> Result<Reply, Error> {
-        let inner = &*self.inner;
+        let client = &*self.inner;
         let limits = RetryLimits {
-            attempts_max: inner.config.retries_max.saturating_add(1),
+            attempts_max: client.config.retries_max.saturating_add(1),
             deadline: Some(settings.deadline),
-            backoff: Some(inner.backoff(inner.config.backoff_max_ms)),
+            backoff: Some(client.backoff(client.config.backoff_max_ms)),
         };
         let mut routed = RoutedRequest {
-            inner,
-            target,
-            can_retry_elsewhere: is_safe_to_retry_elsewhere(&request),
+            client,
+            route_target,
+            can_retry_at_another_node: is_safe_to_retry_at_another_node(&request),
             request,
             settings,
-            routes: inner.routes(),
-            round_robin_offset: inner.next_round_robin_offset(),
-            tried_nodes: Vec::new(),
+            routes: client.routes(),
+            round_robin_offset: client.next_round_robin_offset(),
+            tried_node_indexes: Vec::new(),
             pinned_node: None,
         };
         run_with_retries(limits, &mut routed).await
@@ -81,36 +81,36 @@ impl Client {
 impl RetryableRequest for RoutedRequest<'_> {
     type Answer = Reply;
 
-    async fn attempt(&mut self, number: u32) -> Result<Reply, AttemptError> {
+    async fn send_attempt(&mut self, number: u32) -> Result<Reply, AttemptError> {
         if number > 1 {
             self.refresh_routes();
         }
-        let (node, required_incarnation) = match &self.pinned_node {
-            Some(pinned) => (Arc::clone(&pinned.node), pinned.incarnation),
+        let (node_pool, required_incarnation) = match &self.pinned_node {
+            Some(pinned) => (Arc::clone(&pinned.node_pool), pinned.node_incarnation),
             None => {
-                let (index, node) = self.choose_next_node().ok_or_else(AttemptError::no_active_nodes)?;
-                self.tried_nodes.push(index);
-                (node, None)
+                let (index, node_pool) = self.choose_next_node().ok_or_else(AttemptError::no_active_nodes)?;
+                self.tried_node_indexes.push(index);
+                (node_pool, None)
             }
         };
         let outcome = if self.should_hedge() {
-            let next_node = || self.choose_next_node().map(|(_, node)| node);
-            self.inner.hedged_attempt(&node, next_node, &self.request, self.settings).await
+            let next_node = || self.choose_next_node().map(|(_, node_pool)| node_pool);
+            self.client.attempt_with_hedging(&node_pool, next_node, &self.request, self.settings).await
         } else {
-            self.inner.attempt_at_node(&node, required_incarnation, &self.request, self.settings).await
+            self.client.attempt_at_node(&node_pool, required_incarnation, &self.request, self.settings).await
         };
         match outcome {
-            Err(AttemptError::Final(error)) if self.pinned_node.is_none() => {
-                self.try_unreached_region(error).await
+            Err(AttemptError::NonRetryable(error)) if self.pinned_node.is_none() => {
+                self.retry_in_unreached_region(error).await
             }
-            Err(AttemptError::OutcomeUnknown(error, _)) if self.can_retry_elsewhere => {
-                Err(AttemptError::classify(error))
+            Err(AttemptError::OutcomeUnknown(error, _)) if self.can_retry_at_another_node => {
+                Err(AttemptError::classify_safe_to_repeat(error))
             }
-            Err(AttemptError::OutcomeUnknown(unknown_outcome, incarnation)) => {
+            Err(AttemptError::OutcomeUnknown(unknown_outcome, node_incarnation)) => {
                 // The write may have been applied, and another node would apply it a second time. Send all
                 // further attempts to this node.
-                self.pinned_node = Some(PinnedNode { node, incarnation });
-                Err(AttemptError::OutcomeUnknown(unknown_outcome, incarnation))
+                self.pinned_node = Some(PinnedNode { node_pool, node_incarnation });
+                Err(AttemptError::OutcomeUnknown(unknown_outcome, node_incarnation))
             }
             outcome => outcome,
         }
@@ -124,19 +124,24 @@ impl RoutedRequest<'_> {
     /// `pinned_node` is not looked up again. If that node's address has changed, it has restarted and cannot
     /// recognize the retried write.
     fn refresh_routes(&mut self) {
-        let newest = self.inner.routes();
+        let newest = self.client.routes();
         if !Arc::ptr_eq(&newest, &self.routes) {
-            (self.routes, self.tried_nodes) = (newest, Vec::new());
+            (self.routes, self.tried_node_indexes) = (newest, Vec::new());
         }
     }
 
     /// Returns the most preferred node that has not been tried. If all nodes have been tried, returns the
     /// most preferred one again.
-    fn choose_next_node(&self) -> Option<(usize, Arc<NodePool>)> {
-        let failures =
-            |node: &NodePool| node.health.routing_penalty(self.can_retry_elsewhere, || self.inner.uptime());
-        let (index, node) =
-            self.routes.choose_node(self.target, self.round_robin_offset, &self.tried_nodes, failures)?;
+    fn choose_next_node(&self) -> Option<(usize, Arc<NodeConnectionPool>)> {
+        let failures = |node: &NodeConnectionPool| {
+            node.health.routing_penalty(self.can_retry_at_another_node, || self.client.uptime())
+        };
+        let (index, node) = self.routes.choose_node(
+            self.route_target,
+            self.round_robin_offset,
+            &self.tried_node_indexes,
+            failures,
+        )?;
         Some((index, Arc::clone(node)))
     }
 
@@ -145,7 +150,7 @@ impl RoutedRequest<'_> {
         is_safe_to_hedge(&self.request)
             && self.settings.is_region_local
             && self.pinned_node.is_none()
-            && self.inner.config.retries_max > 0
+            && self.client.config.retries_max > 0
     }
 }
 
@@ -154,13 +159,15 @@ impl ClientInner {
     /// request is not sent if the node has restarted since that incarnation.
     async fn attempt_at_node(
         &self,
-        node: &NodePool,
+        node: &NodeConnectionPool,
         required_incarnation: Option<u32>,
         call: &Call,
         settings: RequestSettings,
     ) -> Result<Reply, AttemptError> {
         let Some(pipeline) = node.next_pipeline() else {
-            return Err(AttemptError::classify(Error::unavailable("no stream to the node is available")));
+            return Err(AttemptError::classify_safe_to_repeat(Error::unavailable(
+                "no stream to the node is available",
+            )));
         };
         let responses_before = pipeline.response_count();
         let (attempt_deadline, timeout_ms) = self.attempt_deadline_and_timeout(settings);
@@ -174,8 +181,8 @@ impl ClientInner {
                     node.health.record_failure(self.uptime(), error.retry_after_ms());
                 }
                 return Err(match is_write(call) {
-                    true => AttemptError::classify_write(error, pipeline.incarnation()),
-                    false => AttemptError::classify(error),
+                    true => AttemptError::classify_write(error, pipeline.node_incarnation()),
+                    false => AttemptError::classify_safe_to_repeat(error),
                 });
             }
             Ok(reply) => {
@@ -186,15 +193,15 @@ impl ClientInner {
         };
         let attempt_error = match failure {
             PipelineError::OutcomeUnknown(error) if is_write(call) => {
-                AttemptError::classify_unanswered_write(error, pipeline.incarnation())
+                AttemptError::classify_unanswered_write(error, pipeline.node_incarnation())
             }
             PipelineError::OutcomeUnknown(error) | PipelineError::NotExecuted(error) => {
-                AttemptError::classify(error)
+                AttemptError::classify_safe_to_repeat(error)
             }
         };
         // If the node responded to other requests in the meantime, it is slow on this request but not down.
         let is_unresponsive = pipeline.is_closed() || pipeline.response_count() == responses_before;
-        if is_unresponsive && !matches!(attempt_error, AttemptError::Final(_)) {
+        if is_unresponsive && !matches!(attempt_error, AttemptError::NonRetryable(_)) {
             node.health.record_failure(self.uptime(), 0);
         }
         Err(attempt_error)
@@ -208,7 +215,7 @@ impl ClientInner {
         let attempt_timeout = Duration::from_millis(self.config.attempt_timeout_ms.into());
         let window = if settings.waits_for_replicas { remaining } else { remaining.min(attempt_timeout) };
         let window_ms = window.as_millis();
-        let node_timeout_ms = window_ms - (window_ms / 10).min(RESPONSE_MARGIN_MS_MAX);
+        let node_timeout_ms = window_ms - (window_ms / 10).min(NODE_TIMEOUT_MARGIN_MS_MAX);
         // Send at least 1, because 0 selects the node's default timeout.
         (now + window, u32::try_from(node_timeout_ms).unwrap_or(u32::MAX).max(1))
     }
@@ -242,10 +249,10 @@ fn is_safe_to_hedge(call: &Call) -> bool {
     match call {
         Call::Create(create) => {
             let logs_in = create.changes.as_ref().is_some_and(|changes| changes.set_auth.is_some());
-            !logs_in && is_safe_to_retry_elsewhere(call)
+            !logs_in && is_safe_to_retry_at_another_node(call)
         }
         Call::Rotate(_) => false,
-        call => is_safe_to_retry_elsewhere(call),
+        call => is_safe_to_retry_at_another_node(call),
     }
 }
 
@@ -253,7 +260,7 @@ fn is_safe_to_hedge(call: &Call) -> bool {
 ///
 /// Only the node that applied a write knows its idempotency key, so the write itself must be idempotent. A
 /// repeated `Create` with a node-generated ID is harmless, because it creates a separate session.
-fn is_safe_to_retry_elsewhere(call: &Call) -> bool {
+fn is_safe_to_retry_at_another_node(call: &Call) -> bool {
     match call {
         Call::Get(_) | Call::BatchGet(_) | Call::Touch(_) | Call::Revoke(_) | Call::Receipt(_) => true,
         Call::Create(create) => create.adopted_session_id.is_empty(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
 use super::RoutedRequest;
-use crate::client::node::NodePool;
+use crate::client::node::NodeConnectionPool;
 use crate::error::Error;
 use crate::retry::AttemptError;
 
@@ -15,29 +15,30 @@ impl RoutedRequest<'_> {
     /// is no such node, or if that attempt fails with a retryable error.
     ///
     /// This is a single extra attempt, and not a failover: no error that it returns is retried.
-    pub(super) async fn try_unreached_region(&self, error: Error) -> Result<Reply, AttemptError> {
+    pub(super) async fn retry_in_unreached_region(&self, error: Error) -> Result<Reply, AttemptError> {
         let Some(node) = self.find_node_in_unreached_region(&error) else {
-            return Err(AttemptError::Final(error));
+            return Err(AttemptError::NonRetryable(error));
         };
-        self.inner.attempt_at_node(&node, None, &self.request, self.settings).await.map_err(|attempt_error| {
-            match attempt_error {
-                AttemptError::Final(remote_error) | AttemptError::OutcomeUnknown(remote_error, _) => {
-                    AttemptError::Final(remote_error)
+        self.client.attempt_at_node(&node, None, &self.request, self.settings).await.map_err(
+            |attempt_error| match attempt_error {
+                AttemptError::NonRetryable(remote_error) | AttemptError::OutcomeUnknown(remote_error, _) => {
+                    AttemptError::NonRetryable(remote_error)
                 }
-                AttemptError::Retryable(_) => AttemptError::Final(error),
-            }
-        })
+                AttemptError::Retryable(_) => AttemptError::NonRetryable(error),
+            },
+        )
     }
 
-    fn find_node_in_unreached_region(&self, error: &Error) -> Option<Arc<NodePool>> {
+    fn find_node_in_unreached_region(&self, error: &Error) -> Option<Arc<NodeConnectionPool>> {
         let Error::NotYet(details) = error else { return None };
         let unreached_regions: Vec<&str> = details.metadata.get("unasked_regions")?.split(',').collect();
         let routes = &self.routes;
-        let inner = self.inner;
-        let order = routes.table.nodes_by_preference(self.target, inner.next_round_robin_offset());
-        let is_candidate = |node: &&Arc<NodePool>| {
-            unreached_regions.contains(&&*node.identity.region) && node.health.is_usable(|| inner.uptime())
+        let inner = self.client;
+        let order = routes.table.nodes_by_preference(self.route_target, inner.next_round_robin_offset());
+        let is_candidate = |node: &&Arc<NodeConnectionPool>| {
+            unreached_regions.contains(&&*node.identity.region)
+                && node.health.is_out_of_cooldown(|| inner.uptime())
         };
-        order.filter_map(|index| routes.nodes.get(index)).find(is_candidate).cloned()
+        order.filter_map(|index| routes.node_pools.get(index)).find(is_candidate).cloned()
     }
 }

@@ -1,20 +1,20 @@
 //! The session cookie's configuration and its validation.
 
 use super::keys::CookieKeys;
-use crate::config::{ConfigError, check_field};
+use crate::config::{ConfigError, ensure_field_valid};
 
 /// The longest `Max-Age` that browsers honor, in seconds: 400 days (RFC 6265bis).
-const MAX_AGE_S_MAX: u32 = 400 * 24 * 60 * 60;
-const NAME_BYTES_MAX: usize = 128;
-const PATH_BYTES_MAX: usize = 256;
-const DOMAIN_BYTES_MAX: usize = 253;
+const BROWSER_MAX_AGE_LIMIT_S: u32 = 400 * 24 * 60 * 60;
+const COOKIE_NAME_BYTES_MAX: usize = 128;
+const COOKIE_PATH_BYTES_MAX: usize = 256;
+const COOKIE_DOMAIN_BYTES_MAX: usize = 253;
 /// The name prefix that binds a cookie to one host. Browsers silently drop a cookie that violates the
 /// requirements of its prefix.
-const HOST_PREFIX: &str = "__Host-";
-const SECURE_PREFIX: &str = "__Secure-";
+const HOST_COOKIE_PREFIX: &str = "__Host-";
+const SECURE_COOKIE_PREFIX: &str = "__Secure-";
 /// The upper limit for `token_bytes_max`. It keeps an encrypted cookie within the 4,096 bytes of RFC 6265,
 /// even with the longest name, path and domain.
-const TOKEN_BYTES_MAX: usize = 1_024;
+const CAUSAL_TOKEN_BYTES_MAX: usize = 1_024;
 
 /// The cookie's `SameSite` attribute, which controls whether browsers send it with cross-site requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -104,53 +104,65 @@ impl CookieConfig {
     /// assert_eq!(config.cookie.secure, !cfg!(debug_assertions));
     /// ```
     pub fn allow_http_in_debug_builds(&mut self) {
-        self.allow_http_if(cfg!(debug_assertions));
+        self.allow_http_if_debug_build(cfg!(debug_assertions));
     }
 
-    pub(super) fn allow_http_if(&mut self, is_debug_build: bool) {
+    pub(super) fn allow_http_if_debug_build(&mut self, is_debug_build: bool) {
         if is_debug_build {
             self.secure = false;
-            let prefix = [HOST_PREFIX, SECURE_PREFIX].into_iter().find(|prefix| self.name_has_prefix(prefix));
+            let prefix = [HOST_COOKIE_PREFIX, SECURE_COOKIE_PREFIX]
+                .into_iter()
+                .find(|prefix| self.name_has_prefix(prefix));
             self.name.replace_range(..prefix.map_or(0, str::len), "");
         }
     }
 
     pub(in crate::web) fn validate(&self) -> Result<(), ConfigError> {
-        let name_ok = is_http_token(&self.name) && self.name.len() <= NAME_BYTES_MAX;
-        check_field("cookie.name", name_ok, "must be 1 to 128 letters, digits or any of !#$%&'*+-.^_`|~")?;
-        let path_ok = self.path.starts_with('/') && is_valid_attribute_value(&self.path, PATH_BYTES_MAX);
-        check_field(
+        let name_ok = is_http_token(&self.name) && self.name.len() <= COOKIE_NAME_BYTES_MAX;
+        ensure_field_valid(
+            "cookie.name",
+            name_ok,
+            "must be 1 to 128 letters, digits or any of !#$%&'*+-.^_`|~",
+        )?;
+        let path_ok =
+            self.path.starts_with('/') && is_valid_attribute_value(&self.path, COOKIE_PATH_BYTES_MAX);
+        ensure_field_valid(
             "cookie.path",
             path_ok,
             "must start with '/', contain no ';' and be at most 256 ASCII bytes",
         )?;
         let domain_ok = self.domain.as_deref().is_none_or(is_valid_domain);
-        check_field("cookie.domain", domain_ok, "must be a host name, or omitted")?;
-        self.check_prefixes()?;
+        ensure_field_valid("cookie.domain", domain_ok, "must be a host name, or omitted")?;
+        self.validate_name_prefix_rules()?;
         let same_site_ok = self.same_site != SameSite::None || self.secure;
-        check_field(
+        ensure_field_valid(
             "cookie.same_site",
             same_site_ok,
             "None requires secure, or browsers will reject the cookie",
         )?;
-        let max_age_ok = self.max_age_s.is_none_or(|seconds| (1..=MAX_AGE_S_MAX).contains(&seconds));
-        check_field("cookie.max_age_s", max_age_ok, "must be 1 to 34560000 (400 days), or omitted")?;
-        check_field("cookie.token_bytes_max", self.token_bytes_max <= TOKEN_BYTES_MAX, "must be at most 1024")
+        let max_age_ok =
+            self.max_age_s.is_none_or(|seconds| (1..=BROWSER_MAX_AGE_LIMIT_S).contains(&seconds));
+        ensure_field_valid("cookie.max_age_s", max_age_ok, "must be 1 to 34560000 (400 days), or omitted")?;
+        ensure_field_valid(
+            "cookie.token_bytes_max",
+            self.token_bytes_max <= CAUSAL_TOKEN_BYTES_MAX,
+            "must be at most 1024",
+        )
     }
 
     fn name_has_prefix(&self, prefix: &str) -> bool {
         self.name.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
     }
 
-    fn check_prefixes(&self) -> Result<(), ConfigError> {
-        if self.name_has_prefix(HOST_PREFIX) {
+    fn validate_name_prefix_rules(&self) -> Result<(), ConfigError> {
+        if self.name_has_prefix(HOST_COOKIE_PREFIX) {
             let whole_host = self.path == "/" && self.domain.is_none();
             let problem = "a __Host- name requires secure, the path / and no domain";
-            check_field("cookie.name", self.secure && whole_host, problem)?;
+            ensure_field_valid("cookie.name", self.secure && whole_host, problem)?;
         }
-        check_field(
+        ensure_field_valid(
             "cookie.name",
-            self.secure || !self.name_has_prefix(SECURE_PREFIX),
+            self.secure || !self.name_has_prefix(SECURE_COOKIE_PREFIX),
             "__Secure- requires secure",
         )
     }
@@ -168,5 +180,5 @@ fn is_valid_attribute_value(text: &str, bytes_max: usize) -> bool {
 
 fn is_valid_domain(text: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
-    !text.is_empty() && text.len() <= DOMAIN_BYTES_MAX && text.bytes().all(allowed)
+    !text.is_empty() && text.len() <= COOKIE_DOMAIN_BYTES_MAX && text.bytes().all(allowed)
 }

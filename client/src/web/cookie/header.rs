@@ -4,17 +4,17 @@ use cookie::Cookie;
 use cookie::time::Duration;
 use http::header::{COOKIE, HeaderMap, HeaderValue};
 
-use super::crypto::{decode_value, encode_value};
+use super::crypto::{decode_cookie_value, encode_cookie_value};
 use super::{CookieConfig, CookiePayload, SameSite};
 
 /// The maximum accepted length of a cookie value, in bytes. This layer never sets a longer one.
-const VALUE_BYTES_MAX: usize = 4_096;
+const COOKIE_VALUE_BYTES_MAX: usize = 4_096;
 /// The maximum number of session cookies to decode per request. A request can have several, because other
 /// paths and domains can set cookies with the same name.
-const DECODED_COOKIES_MAX: usize = 16;
+const DECODED_COOKIES_PER_REQUEST_MAX: usize = 16;
 /// The maximum number of session cookies to look up per request. The limit is low because each lookup may
 /// send a read to a node.
-const COOKIE_LOOKUPS_MAX: usize = 4;
+const COOKIE_LOOKUPS_PER_REQUEST_MAX: usize = 4;
 
 /// A well-formed session cookie from a request.
 #[derive(Clone)]
@@ -31,11 +31,12 @@ pub(in crate::web) fn read_session_cookies(config: &CookieConfig, headers: &Head
     let lines = headers.get_all(COOKIE).into_iter();
     let lines = lines.map(|line| String::from_utf8_lossy(line.as_bytes()).into_owned());
     let cookies = lines.flat_map(Cookie::split_parse::<String>).filter_map(Result::ok);
-    let named = cookies.filter(|cookie| cookie.name() == config.name).take(DECODED_COOKIES_MAX);
+    let named = cookies.filter(|cookie| cookie.name() == config.name).take(DECODED_COOKIES_PER_REQUEST_MAX);
     let mut candidates: Vec<RequestCookie> = Vec::new();
     for candidate in named.filter_map(|cookie| parse_cookie_value(config, cookie.value())) {
-        let is_new = candidates.iter().all(|earlier| earlier.payload.id != candidate.payload.id);
-        if is_new && candidates.len() < COOKIE_LOOKUPS_MAX {
+        let is_new =
+            candidates.iter().all(|earlier| earlier.payload.session_id != candidate.payload.session_id);
+        if is_new && candidates.len() < COOKIE_LOOKUPS_PER_REQUEST_MAX {
             candidates.push(candidate);
         }
     }
@@ -43,20 +44,20 @@ pub(in crate::web) fn read_session_cookies(config: &CookieConfig, headers: &Head
 }
 
 pub(super) fn parse_cookie_value(config: &CookieConfig, value: &str) -> Option<RequestCookie> {
-    if value.len() > VALUE_BYTES_MAX {
+    if value.len() > COOKIE_VALUE_BYTES_MAX {
         return None;
     }
-    let decoded = decode_value(&config.mode, &config.name, value)?;
+    let decoded = decode_cookie_value(&config.mode, &config.name, value)?;
     let payload = CookiePayload::parse(&decoded.plaintext, config.token_bytes_max)?;
     Some(RequestCookie { payload, uses_old_key: decoded.uses_old_key })
 }
 
 /// Builds the `Set-Cookie` header value for a session. Never returns `None` for a validated configuration.
-pub(in crate::web) fn set_cookie_header(
+pub(in crate::web) fn build_set_cookie_header(
     config: &CookieConfig,
     payload: &CookiePayload,
 ) -> Option<HeaderValue> {
-    let value = encode_value(&config.mode, &config.name, payload.encode(config.token_bytes_max))?;
+    let value = encode_cookie_value(&config.mode, &config.name, payload.encode(config.token_bytes_max))?;
     let mut cookie = build_cookie(config, value);
     if let Some(max_age_s) = config.max_age_s {
         cookie.set_max_age(Duration::seconds(max_age_s.into()));
@@ -65,7 +66,7 @@ pub(in crate::web) fn set_cookie_header(
 }
 
 /// Builds the `Set-Cookie` header value that makes the browser delete the cookie.
-pub(in crate::web) fn removal_header(config: &CookieConfig) -> Option<HeaderValue> {
+pub(in crate::web) fn build_cookie_removal_header(config: &CookieConfig) -> Option<HeaderValue> {
     let mut cookie = build_cookie(config, String::new());
     cookie.make_removal();
     to_sensitive_header(&cookie)

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use cookie::Key;
 
-use crate::config::{ConfigError, check_field};
+use crate::config::{ConfigError, ensure_field_valid};
 
 const KEY_BYTES_MIN: usize = 64;
-const KEYS_MAX: usize = 8;
+const COOKIE_KEYS_MAX: usize = 8;
 
 /// The keys for a signed or encrypted cookie, newest first. Clones share the keys, and the `Debug` output
 /// shows only their number.
@@ -45,18 +45,18 @@ impl CookieKeys {
     pub fn new<K: AsRef<[u8]>>(keys: impl IntoIterator<Item = K>) -> Result<Self, ConfigError> {
         let keys: Option<Vec<Key>> = keys.into_iter().map(|key| parse_key(key.as_ref())).collect();
         let keys = keys.unwrap_or_default();
-        let problem = format!("must be 1 to {KEYS_MAX} keys of at least {KEY_BYTES_MIN} bytes each");
-        check_field("cookie.keys", (1..=KEYS_MAX).contains(&keys.len()), &problem)?;
+        let problem = format!("must be 1 to {COOKIE_KEYS_MAX} keys of at least {KEY_BYTES_MIN} bytes each");
+        ensure_field_valid("cookie.keys", (1..=COOKIE_KEYS_MAX).contains(&keys.len()), &problem)?;
         Ok(Self(keys.into()))
     }
 
     /// Returns the newest key, which signs or encrypts new cookies.
-    pub(super) fn newest(&self) -> Option<&Key> {
+    pub(super) fn newest_key(&self) -> Option<&Key> {
         self.0.first()
     }
 
     /// Returns all keys, newest first.
-    pub(super) fn newest_first(&self) -> impl Iterator<Item = &Key> {
+    pub(super) fn keys_newest_first(&self) -> impl Iterator<Item = &Key> {
         self.0.iter()
     }
 }

@@ -9,7 +9,9 @@ mod payload;
 pub use config::{CookieConfig, CookieMode, SameSite};
 pub use keys::CookieKeys;
 
-pub(super) use header::{RequestCookie, read_session_cookies, removal_header, set_cookie_header};
+pub(super) use header::{
+    RequestCookie, build_cookie_removal_header, build_set_cookie_header, read_session_cookies,
+};
 pub(super) use payload::CookiePayload;
 
 #[cfg(test)]

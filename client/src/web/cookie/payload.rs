@@ -9,18 +9,18 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use crate::model::{CausalToken, SessionId};
 
 /// The number of random bytes in a node-generated session ID, before base64url encoding.
-const ID_BYTES: usize = 32;
+const SESSION_ID_BYTES: usize = 32;
 /// The number of random bytes that a rotation appends to the original ID, before base64url encoding.
-const SECRET_BYTES: usize = 16;
-const SECRET_SEPARATOR: char = '~';
-const TOKEN_SEPARATOR: char = '.';
+const ROTATION_SECRET_BYTES: usize = 16;
+const ROTATION_SECRET_SEPARATOR: char = '~';
+const CAUSAL_TOKEN_SEPARATOR: char = '.';
 
 /// The session ID and causal token that a cookie carries.
 #[derive(Clone, PartialEq, Eq)]
 pub(in crate::web) struct CookiePayload {
-    pub(in crate::web) id: SessionId,
+    pub(in crate::web) session_id: SessionId,
     /// The causal token that lets the user read their own writes in any region. Empty if the cookie has none.
-    pub(in crate::web) token: CausalToken,
+    pub(in crate::web) causal_token: CausalToken,
 }
 
 impl CookiePayload {
@@ -28,29 +28,33 @@ impl CookiePayload {
     /// than `token_bytes_max` is dropped, so the session is then read without waiting for that token's
     /// writes.
     pub(super) fn parse(text: &str, token_bytes_max: usize) -> Option<Self> {
-        let (id, token) = text.split_once(TOKEN_SEPARATOR).unwrap_or((text, ""));
+        let (id, causal_token) = text.split_once(CAUSAL_TOKEN_SEPARATOR).unwrap_or((text, ""));
         let decodes_to_len =
             |text: &str, count| URL_SAFE_NO_PAD.decode(text).is_ok_and(|bytes| bytes.len() == count);
         let (original, secret) =
-            id.split_once(SECRET_SEPARATOR).map_or((id, None), |(id, suffix)| (id, Some(suffix)));
-        if !decodes_to_len(original, ID_BYTES)
-            || !secret.is_none_or(|secret| decodes_to_len(secret, SECRET_BYTES))
+            id.split_once(ROTATION_SECRET_SEPARATOR).map_or((id, None), |(id, suffix)| (id, Some(suffix)));
+        if !decodes_to_len(original, SESSION_ID_BYTES)
+            || !secret.is_none_or(|secret| decodes_to_len(secret, ROTATION_SECRET_BYTES))
         {
             return None;
         }
-        let token: CausalToken = token.parse().ok()?;
-        let token = if token.as_bytes().len() <= token_bytes_max { token } else { CausalToken::default() };
-        Some(Self { id: id.into(), token })
+        let causal_token: CausalToken = causal_token.parse().ok()?;
+        let causal_token = if causal_token.as_bytes().len() <= token_bytes_max {
+            causal_token
+        } else {
+            CausalToken::default()
+        };
+        Some(Self { session_id: id.into(), causal_token })
     }
 
     /// Encodes the payload as a cookie value. A causal token larger than `token_bytes_max` is omitted.
     pub(super) fn encode(&self, token_bytes_max: usize) -> String {
-        let id = self.id.reveal();
-        let bytes = self.token.as_bytes().len();
+        let id = self.session_id.reveal();
+        let bytes = self.causal_token.as_bytes().len();
         if bytes == 0 || bytes > token_bytes_max {
             return id.to_owned();
         }
-        format!("{id}{TOKEN_SEPARATOR}{}", self.token)
+        format!("{id}{CAUSAL_TOKEN_SEPARATOR}{}", self.causal_token)
     }
 }
 

@@ -4,7 +4,8 @@ use proptest::prelude::*;
 use super::header::parse_cookie_value;
 use super::payload::CookiePayload;
 use super::{
-    CookieConfig, CookieKeys, CookieMode, SameSite, read_session_cookies, removal_header, set_cookie_header,
+    CookieConfig, CookieKeys, CookieMode, SameSite, build_cookie_removal_header, build_set_cookie_header,
+    read_session_cookies,
 };
 use crate::config::ConfigError;
 use crate::model::CausalToken;
@@ -24,12 +25,12 @@ fn config_with_mode(mode: CookieMode) -> CookieConfig {
 }
 
 fn payload_with_token(token: &[u8]) -> CookiePayload {
-    CookiePayload { id: SESSION_ID.into(), token: CausalToken::from_bytes(token.to_vec()) }
+    CookiePayload { session_id: SESSION_ID.into(), causal_token: CausalToken::from_bytes(token.to_vec()) }
 }
 
 /// Returns the cookie value that the `Set-Cookie` header for `payload` contains.
 fn cookie_value(config: &CookieConfig, payload: &CookiePayload) -> String {
-    let header = set_cookie_header(config, payload).unwrap().to_str().unwrap().to_owned();
+    let header = build_set_cookie_header(config, payload).unwrap().to_str().unwrap().to_owned();
     let (pair, _) = header.split_once(';').unwrap();
     pair.strip_prefix(&format!("{}=", config.name)).unwrap().to_owned()
 }
@@ -43,11 +44,11 @@ fn rejected_field(config: &CookieConfig) -> &'static str {
 
 #[test]
 fn default_cookie_is_host_only_secure_and_http_only() {
-    let header = set_cookie_header(&CookieConfig::default(), &payload_with_token(b"")).unwrap();
+    let header = build_set_cookie_header(&CookieConfig::default(), &payload_with_token(b"")).unwrap();
     assert!(header.is_sensitive());
     let expected = format!("__Host-session={SESSION_ID}; HttpOnly; SameSite=Lax; Secure; Path=/");
     assert_eq!(header.to_str().unwrap(), expected);
-    let removal = removal_header(&CookieConfig::default()).unwrap();
+    let removal = build_cookie_removal_header(&CookieConfig::default()).unwrap();
     let removal = removal.to_str().unwrap();
     assert!(removal.starts_with("__Host-session=; HttpOnly; SameSite=Lax; Secure; Path=/; Max-Age=0;"));
 }
@@ -72,10 +73,10 @@ fn allows_plain_http_only_in_debug_builds() {
     for (name, bare) in [("__Host-session", "session"), ("__secure-Id", "Id"), ("sid", "sid")] {
         let strict = CookieConfig { name: name.into(), ..CookieConfig::default() };
         let mut released = strict.clone();
-        released.allow_http_if(false);
+        released.allow_http_if_debug_build(false);
         assert_eq!((released.name.as_str(), released.secure), (name, true));
         let mut debugged = strict.clone();
-        debugged.allow_http_if(true);
+        debugged.allow_http_if_debug_build(true);
         assert_eq!((debugged.name.as_str(), debugged.secure), (bare, false));
         assert_eq!(debugged.validate(), Ok(()));
     }
@@ -125,7 +126,7 @@ fn largest_cookie_fits_browser_size_limit() {
         ..CookieConfig::default()
     };
     config.validate().unwrap();
-    assert!(set_cookie_header(&config, &payload_with_token(&[0xff; 1_024])).unwrap().len() <= 4_096);
+    assert!(build_set_cookie_header(&config, &payload_with_token(&[0xff; 1_024])).unwrap().len() <= 4_096);
 }
 
 #[test]

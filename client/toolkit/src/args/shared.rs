@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use sojourn_files::quantity::{parse_bandwidth, parse_duration};
+use sojourn_files::quantity::{parse_bandwidth_bytes_per_second, parse_duration};
 
 /// How many nodes, where, and how far apart.
 #[derive(Args, Clone, Debug)]
@@ -21,7 +21,7 @@ pub struct ClusterShape {
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0ms")]
     pub wan_jitter: Duration,
     /// Bandwidth limit per link and direction, for example 100mbit [default: unlimited].
-    #[arg(long, value_name = "RATE", value_parser = parse_bandwidth)]
+    #[arg(long, value_name = "RATE", value_parser = parse_bandwidth_bytes_per_second)]
     pub wan_bandwidth: Option<u64>,
 }
 

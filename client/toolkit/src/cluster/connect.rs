@@ -15,7 +15,7 @@ pub async fn connect_to_region(
     timeout: Duration,
 ) -> Result<Client, CliError> {
     if let Some(region) = region {
-        state.check_region(region)?;
+        state.ensure_region_exists(region)?;
     }
     // List the region's own nodes first, so that the client gets the layout as that region sees it.
     let (preferred, others): (Vec<&NodeEntry>, Vec<_>) =
@@ -36,7 +36,7 @@ pub async fn connect_via_node(
 /// Connects a client to the node or region selected by a command's `--node` and `--region` options.
 pub async fn connect_from_args(state: &ClusterState, reach: &Reach) -> Result<Client, CliError> {
     match &reach.node {
-        Some(node) => connect_via_node(state, state.node(node)?, reach.timeout).await,
+        Some(node) => connect_via_node(state, state.find_node(node)?, reach.timeout).await,
         None => connect_to_region(state, reach.region.as_deref(), reach.timeout).await,
     }
 }
@@ -48,7 +48,7 @@ async fn connect_to_endpoints(
     timeout: Duration,
 ) -> Result<Client, CliError> {
     let tls = TlsConfig::from_files(&state.ca_file, &state.cert_file, &state.key_file)
-        .map_err(|error| CliError::Failed(error.to_string()))?;
+        .map_err(|error| CliError::Other(error.to_string()))?;
     let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
     let mut config = ClientConfig::new(endpoints, &state.cluster_id, tls).request_timeout_ms(timeout_ms);
     config.region = region.map(str::to_owned);

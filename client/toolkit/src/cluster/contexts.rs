@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf, absolute};
 
 use serde::{Deserialize, Serialize};
-use sojourn_node::security::identity::valid_name;
+use sojourn_node::security::identity::is_valid_name;
 
 use crate::args::access::AccessArgs;
 use crate::error::CliError;
@@ -37,8 +37,9 @@ impl ConnectionSettings {
                 "--endpoints, --ca, --cert and --key must be used together".to_owned(),
             ));
         };
-        let file =
-            |path: &Path| absolute(path).map_err(|error| CliError::file_io("cannot find", path, error));
+        let file = |path: &Path| {
+            absolute(path).map_err(|error| CliError::from_file_error("cannot find", path, error))
+        };
         Ok(Self { endpoints: args.endpoints.clone(), ca: file(ca)?, cert: file(cert)?, key: file(key)? })
     }
 }
@@ -46,7 +47,7 @@ impl ConnectionSettings {
 /// The user's saved cluster connections (contexts), as stored in `contexts.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Contexts {
+pub struct SavedContexts {
     /// The name of the saved connection that commands use by default. `None` selects the local cluster of
     /// `sojourn up`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,15 +57,15 @@ pub struct Contexts {
     pub contexts: BTreeMap<String, ConnectionSettings>,
 }
 
-impl Contexts {
+impl SavedContexts {
     /// Reads the saved cluster connections from `contexts.toml`. A missing file is treated as empty.
     pub fn read() -> Result<Self, CliError> {
         let Some(path) = contexts_file_path() else { return Ok(Self::default()) };
         match sojourn_files::text::read(&path) {
             Ok(text) => Self::parse(&text)
-                .map_err(|problem| CliError::Failed(format!("{}: {problem}", path.display()))),
+                .map_err(|problem| CliError::Other(format!("{}: {problem}", path.display()))),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(CliError::file_io("cannot read", &path, error)),
+            Err(error) => Err(CliError::from_file_error("cannot read", &path, error)),
         }
     }
 
@@ -76,16 +77,16 @@ impl Contexts {
     /// Saves the cluster connections, atomically replacing `contexts.toml`.
     pub fn write(&self) -> Result<(), CliError> {
         let path = contexts_file_path().ok_or_else(|| {
-            CliError::Failed("cannot save contexts: neither XDG_CONFIG_HOME nor HOME is set".to_owned())
+            CliError::Other("cannot save contexts: neither XDG_CONFIG_HOME nor HOME is set".to_owned())
         })?;
-        let text = toml::to_string(self).map_err(|error| CliError::Failed(error.to_string()))?;
+        let text = toml::to_string(self).map_err(|error| CliError::Other(error.to_string()))?;
         let temp_path = path.with_extension("toml.new");
         let written = path
             .parent()
             .map_or(Ok(()), fs::create_dir_all)
             .and_then(|()| fs::write(&temp_path, text))
             .and_then(|()| fs::rename(&temp_path, &path));
-        written.map_err(|error| CliError::file_io("cannot write", &path, error))
+        written.map_err(|error| CliError::from_file_error("cannot write", &path, error))
     }
 
     /// Returns the connection settings of the context `name`, or an error that lists the available contexts.
@@ -99,8 +100,8 @@ impl Contexts {
 
     /// Saves `settings` as the context `name`, replacing any context with that name. The first context to be
     /// added becomes the default.
-    pub fn add(&mut self, name: &str, settings: ConnectionSettings) -> Result<(), CliError> {
-        if name == LOCAL_CONTEXT_NAME || !valid_name(name) {
+    pub fn add_context(&mut self, name: &str, settings: ConnectionSettings) -> Result<(), CliError> {
+        if name == LOCAL_CONTEXT_NAME || !is_valid_name(name) {
             let rule = "a context name must be 1 to 64 characters from [a-z0-9_.-] and cannot be \"local\"";
             return Err(CliError::Usage(rule.to_owned()));
         }
@@ -113,7 +114,7 @@ impl Contexts {
 
     /// Makes commands use the context `name` by default. The name `local` selects the local cluster of
     /// `sojourn up`.
-    pub fn select(&mut self, name: &str) -> Result<(), CliError> {
+    pub fn select_context(&mut self, name: &str) -> Result<(), CliError> {
         self.current = if name == LOCAL_CONTEXT_NAME {
             None
         } else {
@@ -124,7 +125,7 @@ impl Contexts {
 
     /// Removes the saved context `name`. If it was the default, commands use the local cluster of `sojourn
     /// up` instead.
-    pub fn remove(&mut self, name: &str) -> Result<(), CliError> {
+    pub fn remove_context(&mut self, name: &str) -> Result<(), CliError> {
         self.connection_settings(name)?;
         self.contexts.remove(name);
         self.current.take_if(|current| current == name);
@@ -154,31 +155,31 @@ mod tests {
 
     #[test]
     fn first_context_is_current_until_another_is_selected() {
-        let mut contexts = Contexts::default();
-        contexts.add("prod", settings_for_endpoint("a:1")).unwrap();
-        contexts.add("test", settings_for_endpoint("b:1")).unwrap();
+        let mut contexts = SavedContexts::default();
+        contexts.add_context("prod", settings_for_endpoint("a:1")).unwrap();
+        contexts.add_context("test", settings_for_endpoint("b:1")).unwrap();
         assert_eq!(contexts.current.as_deref(), Some("prod"));
-        contexts.select("test").unwrap();
+        contexts.select_context("test").unwrap();
         assert_eq!(contexts.current.as_deref(), Some("test"));
-        assert!(contexts.select("nowhere").unwrap_err().to_string().contains("prod, test"));
-        contexts.remove("test").unwrap();
+        assert!(contexts.select_context("nowhere").unwrap_err().to_string().contains("prod, test"));
+        contexts.remove_context("test").unwrap();
         assert_eq!(contexts.current, None);
         for name in ["", LOCAL_CONTEXT_NAME, "Prod", "a b"] {
-            assert!(contexts.add(name, settings_for_endpoint("c:1")).is_err(), "{name:?}");
+            assert!(contexts.add_context(name, settings_for_endpoint("c:1")).is_err(), "{name:?}");
         }
     }
 
     #[test]
     fn parses_file_with_byte_order_mark_crlf_or_comments() {
-        let mut contexts = Contexts::default();
-        contexts.add("prod", settings_for_endpoint("a:1")).unwrap();
+        let mut contexts = SavedContexts::default();
+        contexts.add_context("prod", settings_for_endpoint("a:1")).unwrap();
         let text = toml::to_string(&contexts).unwrap();
         for saved in
             [text.clone(), format!("\u{feff}{text}"), text.replace('\n', "\r\n"), format!("# mine\n{text}")]
         {
-            assert_eq!(Contexts::parse(&saved).unwrap(), contexts);
+            assert_eq!(SavedContexts::parse(&saved).unwrap(), contexts);
         }
-        let wrong = Contexts::parse(&text.replace("endpoints", "endpoint")).unwrap_err();
+        let wrong = SavedContexts::parse(&text.replace("endpoints", "endpoint")).unwrap_err();
         assert!(wrong.contains("endpoint"), "{wrong}");
     }
 }

@@ -69,9 +69,9 @@ pub enum ControlResponse {
 }
 
 /// Binds the control socket and spawns a background task that serves control requests.
-pub fn serve(cluster: Arc<LocalCluster>) -> Result<(), CliError> {
-    let path = cluster.state().control_socket.clone();
-    let listener = bind(&path)?;
+pub fn spawn_control_server(cluster: Arc<LocalCluster>) -> Result<(), CliError> {
+    let path = cluster.cluster_state().control_socket.clone();
+    let listener = bind_control_socket(&path)?;
     host::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let cluster = cluster.clone();
@@ -82,12 +82,12 @@ pub fn serve(cluster: Arc<LocalCluster>) -> Result<(), CliError> {
     Ok(())
 }
 
-fn bind(path: &Path) -> Result<UnixListener, CliError> {
+fn bind_control_socket(path: &Path) -> Result<UnixListener, CliError> {
     // Remove any socket file left by a killed process. No other `sojourn up` can be using it, because the
     // node ports were free.
     let _ = std::fs::remove_file(path);
     UnixListener::bind(path).map_err(|error| {
-        CliError::file_io(
+        CliError::from_file_error(
             "cannot create the control socket (its path is limited to 107 bytes) at",
             path,
             error,
@@ -116,10 +116,10 @@ async fn handle_request(
 ) -> Result<ControlResponse, CliError> {
     match request {
         ControlRequest::SetLink { from, to, one_way, mode } => {
-            cluster.links().set_link_mode(&from, &to, one_way, mode)?
+            cluster.wan_links().set_link_mode(&from, &to, one_way, mode)?
         }
-        ControlRequest::HealAll => cluster.links().heal_all(),
-        ControlRequest::Links => return Ok(ControlResponse::Links(cluster.links().link_reports())),
+        ControlRequest::HealAll => cluster.wan_links().heal_all_links(),
+        ControlRequest::Links => return Ok(ControlResponse::Links(cluster.wan_links().link_reports())),
         ControlRequest::Kill { name } => cluster.kill_node(&name).await?,
         ControlRequest::Stop { name } => cluster.stop_node(&name).await?,
         ControlRequest::Restart { name } => {
@@ -132,15 +132,15 @@ async fn handle_request(
 }
 
 /// Sends a request to the `sojourn up` process that runs the cluster in `dir`, and returns its response.
-pub async fn send(dir: &Path, request: &ControlRequest) -> Result<ControlResponse, CliError> {
+pub async fn send_control_request(dir: &Path, request: &ControlRequest) -> Result<ControlResponse, CliError> {
     let state = ClusterState::read(dir)?;
     let stream = UnixStream::connect(&state.control_socket).await.map_err(|error| {
-        CliError::Unreachable(format!(
+        CliError::ClusterUnreachable(format!(
             "the local cluster in {} is not running ({error}); start it with `sojourn up --data {0}`",
             dir.display()
         ))
     })?;
-    let connection_lost = |error| CliError::io("lost the connection to `sojourn up`", error);
+    let connection_lost = |error| CliError::from_io_error("lost the connection to `sojourn up`", error);
     let mut stream = BufReader::new(stream);
     let mut text = serde_json::to_string(request).unwrap_or_default();
     text.push('\n');
@@ -148,8 +148,10 @@ pub async fn send(dir: &Path, request: &ControlRequest) -> Result<ControlRespons
     let mut line = String::new();
     stream.read_line(&mut line).await.map_err(connection_lost)?;
     match serde_json::from_str(&line) {
-        Ok(ControlResponse::Error(message)) => Err(CliError::Failed(message)),
+        Ok(ControlResponse::Error(message)) => Err(CliError::Other(message)),
         Ok(response) => Ok(response),
-        Err(_) => Err(CliError::Unreachable("`sojourn up` did not respond; it may be shutting down".into())),
+        Err(_) => {
+            Err(CliError::ClusterUnreachable("`sojourn up` did not respond; it may be shutting down".into()))
+        }
     }
 }

@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::spec::{LocalClusterSpec, Routes};
+use super::spec::{LocalClusterSpec, PeerProxyAddresses};
 use crate::error::CliError;
-use crate::wan::{Link, LinkMode, Proxy};
+use crate::wan::{LinkMode, Proxy, WanLink};
 
 /// All emulated links between the regions of a local cluster, and the proxies that carry their traffic.
 #[derive(Debug, Default)]
 pub struct WanLinks {
     /// The links, keyed by (source region, destination region).
-    by_direction: BTreeMap<(String, String), Arc<Link>>,
-    routes_by_node: BTreeMap<String, Routes>,
+    links_by_region_pair: BTreeMap<(String, String), Arc<WanLink>>,
+    proxy_addresses_by_source_node: BTreeMap<String, PeerProxyAddresses>,
     proxies: Vec<Proxy>,
 }
 
@@ -41,20 +41,22 @@ pub struct LinkReport {
 impl WanLinks {
     /// Creates the emulated links between all regions, and starts a TCP proxy for every ordered pair of nodes
     /// in different regions.
-    pub(crate) async fn start(plan: &LocalClusterSpec) -> Result<Self, CliError> {
+    pub(crate) async fn start(spec: &LocalClusterSpec) -> Result<Self, CliError> {
         let mut links = Self::default();
-        for from in &plan.state.regions {
-            for to in plan.state.regions.iter().filter(|to| *to != from) {
-                links.by_direction.insert((from.clone(), to.clone()), Arc::new(Link::new(plan.link_shape)));
+        for from in &spec.cluster_state.regions {
+            for to in spec.cluster_state.regions.iter().filter(|to| *to != from) {
+                links
+                    .links_by_region_pair
+                    .insert((from.clone(), to.clone()), Arc::new(WanLink::new(spec.link_conditions)));
             }
         }
-        for source in &plan.state.nodes {
+        for source in &spec.cluster_state.nodes {
             for destination in
-                plan.state.nodes.iter().filter(|destination| destination.region != source.region)
+                spec.cluster_state.nodes.iter().filter(|destination| destination.region != source.region)
             {
                 let address =
                     links.start_proxy(&source.region, &destination.region, &destination.address).await?;
-                let routes = links.routes_by_node.entry(source.name.clone()).or_default();
+                let routes = links.proxy_addresses_by_source_node.entry(source.name.clone()).or_default();
                 routes
                     .entry(destination.region.clone())
                     .or_default()
@@ -70,26 +72,26 @@ impl WanLinks {
         destination_region: &str,
         target: &str,
     ) -> Result<String, CliError> {
-        let outbound = self.link(source_region, destination_region)?;
-        let inbound = self.link(destination_region, source_region)?;
+        let outbound = self.find_link(source_region, destination_region)?;
+        let inbound = self.find_link(destination_region, source_region)?;
         let proxy = Proxy::start(target.to_owned(), outbound, inbound)
             .await
-            .map_err(|error| CliError::io("cannot open a proxy port for a link", error))?;
-        let address = proxy.address().to_string();
+            .map_err(|error| CliError::from_io_error("cannot open a proxy port for a link", error))?;
+        let address = proxy.listen_address().to_string();
         self.proxies.push(proxy);
         Ok(address)
     }
 
     /// Returns the proxy addresses through which `node` reaches the nodes of other regions.
-    pub(crate) fn routes_for_node(&self, node: &str) -> Routes {
-        self.routes_by_node.get(node).cloned().unwrap_or_default()
+    pub(crate) fn proxy_addresses_for_node(&self, node: &str) -> PeerProxyAddresses {
+        self.proxy_addresses_by_source_node.get(node).cloned().unwrap_or_default()
     }
 
     /// Returns the link that carries traffic from region `from` to region `to`.
-    pub(crate) fn link(&self, from: &str, to: &str) -> Result<Arc<Link>, CliError> {
-        self.by_direction.get(&(from.to_owned(), to.to_owned())).cloned().ok_or_else(|| {
+    pub(crate) fn find_link(&self, from: &str, to: &str) -> Result<Arc<WanLink>, CliError> {
+        self.links_by_region_pair.get(&(from.to_owned(), to.to_owned())).cloned().ok_or_else(|| {
             let known: Vec<String> =
-                self.by_direction.keys().map(|(from, to)| format!("{from} {to}")).collect();
+                self.links_by_region_pair.keys().map(|(from, to)| format!("{from} {to}")).collect();
             CliError::Usage(format!("no link from {from} to {to}; available links: {}", known.join(", ")))
         })
     }
@@ -97,30 +99,30 @@ impl WanLinks {
     /// Sets the mode of the link from `from` to `to`. Also sets the reverse direction, unless `one_way` is
     /// true.
     pub fn set_link_mode(&self, from: &str, to: &str, one_way: bool, mode: LinkMode) -> Result<(), CliError> {
-        let forward_link = self.link(from, to)?;
+        let forward_link = self.find_link(from, to)?;
         if !one_way {
-            self.link(to, from)?.set_mode(mode);
+            self.find_link(to, from)?.set_mode(mode);
         }
         forward_link.set_mode(mode);
         Ok(())
     }
 
     /// Heals all network partitions by setting every link to `Up`.
-    pub fn heal_all(&self) {
-        self.by_direction.values().for_each(|link| link.set_mode(LinkMode::Up));
+    pub fn heal_all_links(&self) {
+        self.links_by_region_pair.values().for_each(|link| link.set_mode(LinkMode::Up));
     }
 
     /// Returns the state of every emulated link between regions, with one entry per direction.
     pub fn link_reports(&self) -> Vec<LinkReport> {
-        let report = |((from, to), link): (&(String, String), &Arc<Link>)| LinkReport {
+        let report = |((from, to), link): (&(String, String), &Arc<WanLink>)| LinkReport {
             from: from.clone(),
             to: to.clone(),
             mode: link.mode(),
-            delay_us: u64::try_from(link.shape().delay.as_micros()).unwrap_or(u64::MAX),
-            jitter_us: u64::try_from(link.shape().jitter.as_micros()).unwrap_or(u64::MAX),
-            bandwidth_bytes: link.shape().bandwidth_bytes_per_s,
-            bytes_total: link.bytes_total(),
+            delay_us: u64::try_from(link.conditions().one_way_latency.as_micros()).unwrap_or(u64::MAX),
+            jitter_us: u64::try_from(link.conditions().jitter.as_micros()).unwrap_or(u64::MAX),
+            bandwidth_bytes: link.conditions().bandwidth_bytes_per_s,
+            bytes_total: link.sent_bytes_total(),
         };
-        self.by_direction.iter().map(report).collect()
+        self.links_by_region_pair.iter().map(report).collect()
     }
 }

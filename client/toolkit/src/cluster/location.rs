@@ -9,7 +9,7 @@ use sojourn_client::{Client, ClientConfig, TlsConfig};
 use sojourn_files::pem;
 use sojourn_node::security::PeerIdentity;
 
-use super::contexts::{ConnectionSettings, Contexts};
+use super::contexts::{ConnectionSettings, SavedContexts};
 use super::state::{ClusterState, NodeEntry};
 use crate::args::access::{AccessArgs, Named};
 use crate::error::CliError;
@@ -29,17 +29,18 @@ pub enum ClusterLocation {
 impl ClusterLocation {
     /// Returns the cluster selected by `--endpoints`, `--context` or `--data`. Without any of those options,
     /// uses the default saved context or, if there is none, the local cluster in the default data directory.
-    pub fn resolve(args: &AccessArgs, named: Option<Named>) -> Result<Self, CliError> {
-        let from_context =
-            |contexts: &Contexts, name: &str| contexts.connection_settings(name).cloned().map(Self::Remote);
-        match (named, &args.context) {
+    pub fn resolve(args: &AccessArgs, selector: Option<Named>) -> Result<Self, CliError> {
+        let from_context = |contexts: &SavedContexts, name: &str| {
+            contexts.connection_settings(name).cloned().map(Self::Remote)
+        };
+        match (selector, &args.context) {
             (Some(Named::Endpoints), _) => ConnectionSettings::from_args(args).map(Self::Remote),
             (Some(Named::Context), Some(name)) if name != super::contexts::LOCAL_CONTEXT_NAME => {
-                from_context(&Contexts::read()?, name)
+                from_context(&SavedContexts::read()?, name)
             }
             (Some(_), _) => Ok(Self::Local(args.data_dir())),
             (None, _) => {
-                let contexts = Contexts::read()?;
+                let contexts = SavedContexts::read()?;
                 let current = contexts.current.as_deref();
                 current.map_or_else(|| Ok(Self::Local(args.data_dir())), |name| from_context(&contexts, name))
             }
@@ -62,7 +63,7 @@ impl ClusterLocation {
 
     /// Returns the cluster's node addresses and TLS file paths. For a local cluster, reads them from disk.
     /// For a remote cluster, asks one of its endpoints for the nodes.
-    pub async fn load_state(&self) -> Result<ClusterState, CliError> {
+    pub async fn load_cluster_state(&self) -> Result<ClusterState, CliError> {
         match self {
             Self::Local(dir) => ClusterState::read(dir),
             Self::Remote(settings) => discover_remote_cluster(settings).await,
@@ -111,10 +112,10 @@ fn node_entry_from_member(member: Member) -> NodeEntry {
 fn validate_tls_files(settings: &ConnectionSettings, tls: &TlsConfig) -> Result<String, CliError> {
     let problem =
         |file: &Path, problem: &dyn Display| CliError::Usage(format!("{}: {problem}", file.display()));
-    pem::certificates(&tls.ca_pem).map_err(|error| problem(&settings.ca, &error))?;
-    let chain = pem::certificates(&tls.cert_pem).map_err(|error| problem(&settings.cert, &error))?;
-    let key = pem::private_key(&tls.key_pem).map_err(|error| problem(&settings.key, &error))?;
-    pem::certified_key(&chain, &key).map_err(|error| {
+    pem::parse_certificates(&tls.ca_pem).map_err(|error| problem(&settings.ca, &error))?;
+    let chain = pem::parse_certificates(&tls.cert_pem).map_err(|error| problem(&settings.cert, &error))?;
+    let key = pem::parse_private_key(&tls.key_pem).map_err(|error| problem(&settings.key, &error))?;
+    pem::build_certified_key(&chain, &key).map_err(|error| {
         problem(&settings.cert, &format_args!("{error} (key: {})", settings.key.display()))
     })?;
     match PeerIdentity::cluster_and_identity_from_certificate(&chain[0])

@@ -13,11 +13,11 @@ mod state;
 mod view;
 
 pub use self::connect::{connect_from_args, connect_to_region, connect_via_node};
-pub use self::contexts::{ConnectionSettings, Contexts, LOCAL_CONTEXT_NAME};
+pub use self::contexts::{ConnectionSettings, LOCAL_CONTEXT_NAME, SavedContexts};
 pub use self::links::LinkReport;
 pub use self::location::ClusterLocation;
 pub use self::process::NodeProcessReport;
 pub use self::running::LocalCluster;
 pub use self::spec::{BASE_PORT_DEFAULT, EngineSection, LocalClusterSpec, find_free_base_port};
 pub use self::state::{ClusterState, NodeEntry};
-pub use self::view::{DigestComparison, NodeView, compare_digests, fetch_member_views};
+pub use self::view::{DigestComparison, NodeStatusView, compare_digests, fetch_member_views};

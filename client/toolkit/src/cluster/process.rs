@@ -19,7 +19,7 @@ const NODE_PROGRAM_NAME: &str = "sojournd";
 /// The child process of one node, which may be running or stopped.
 #[derive(Debug)]
 pub(crate) struct NodeProcess {
-    name: String,
+    node_name: String,
     log_file: PathBuf,
     child: Option<Child>,
     /// Whether the process may exit without an error being reported. It is true if the exit was requested, or
@@ -38,19 +38,20 @@ pub struct NodeProcessReport {
 
 impl NodeProcess {
     /// Creates the handle for a node without starting its process.
-    pub(crate) fn new(name: String, log_file: PathBuf) -> Self {
-        Self { name, log_file, child: None, is_exit_expected: true }
+    pub(crate) fn new(node_name: String, log_file: PathBuf) -> Self {
+        Self { node_name, log_file, child: None, is_exit_expected: true }
     }
 
     /// Starts the node with the given configuration file, and appends its output to its log file.
     pub(crate) fn start(&mut self, config: &Path) -> Result<(), CliError> {
         let open = fs::OpenOptions::new().create(true).append(true).open(&self.log_file);
-        let log = open.map_err(|error| CliError::file_io("cannot open the log", &self.log_file, error))?;
+        let log =
+            open.map_err(|error| CliError::from_file_error("cannot open the log", &self.log_file, error))?;
         let stderr_log = log
             .try_clone()
-            .map_err(|error| CliError::file_io("cannot open the log", &self.log_file, error))?;
+            .map_err(|error| CliError::from_file_error("cannot open the log", &self.log_file, error))?;
         let binary = std::env::current_exe()
-            .map_err(|error| CliError::io("cannot locate the current executable", error))?;
+            .map_err(|error| CliError::from_io_error("cannot locate the current executable", error))?;
         let child = Command::new(binary)
             .arg0(NODE_PROGRAM_NAME)
             .arg("--config")
@@ -65,17 +66,17 @@ impl NodeProcess {
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
-            .map_err(|error| CliError::io(format!("cannot start {}", self.name), error))?;
+            .map_err(|error| CliError::from_io_error(format!("cannot start {}", self.node_name), error))?;
         self.child = Some(child);
         self.is_exit_expected = false;
         Ok(())
     }
 
     /// Returns the node's name and, if it is running, its process ID.
-    pub(crate) fn report(&mut self) -> NodeProcessReport {
+    pub(crate) fn process_report(&mut self) -> NodeProcessReport {
         let running = matches!(self.child.as_mut().map(Child::try_wait), Some(Ok(None)));
         let pid = self.child.as_ref().and_then(Child::id).filter(|_| running);
-        NodeProcessReport { name: self.name.clone(), pid }
+        NodeProcessReport { name: self.node_name.clone(), pid }
     }
 
     /// Returns an error with the exit status and the last log lines if the node has exited unexpectedly. Each
@@ -86,9 +87,9 @@ impl NodeProcess {
             return None;
         }
         self.is_exit_expected = true;
-        Some(CliError::Failed(format!(
+        Some(CliError::Other(format!(
             "node {} exited unexpectedly ({}); last lines of {}:\n{}",
-            self.name,
+            self.node_name,
             describe_exit_status(status),
             self.log_file.display(),
             last_log_lines(&self.log_file)
@@ -99,7 +100,10 @@ impl NodeProcess {
     pub(crate) async fn kill(&mut self) -> Result<(), CliError> {
         self.is_exit_expected = true;
         if let Some(mut child) = self.child.take() {
-            child.kill().await.map_err(|error| CliError::io(format!("cannot kill {}", self.name), error))?;
+            child
+                .kill()
+                .await
+                .map_err(|error| CliError::from_io_error(format!("cannot kill {}", self.node_name), error))?;
         }
         Ok(())
     }
@@ -127,7 +131,7 @@ impl NodeProcess {
                 self.child = None;
                 Ok(())
             }
-            Ok(Err(error)) => Err(CliError::io(format!("cannot stop {}", self.name), error)),
+            Ok(Err(error)) => Err(CliError::from_io_error(format!("cannot stop {}", self.node_name), error)),
             Err(_) => self.kill().await,
         }
     }

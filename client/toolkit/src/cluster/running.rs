@@ -10,7 +10,7 @@ use super::links::WanLinks;
 use super::process::{NodeProcess, NodeProcessReport};
 use super::spec::LocalClusterSpec;
 use super::state::{ClusterState, NodeEntry};
-use super::view::{NodeView, compare_digests, fetch_node_views, is_cluster_stable};
+use super::view::{NodeStatusView, compare_digests, fetch_node_views, is_cluster_stable};
 use crate::error::CliError;
 use crate::host;
 
@@ -25,29 +25,29 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct LocalCluster {
     spec: LocalClusterSpec,
-    links: WanLinks,
-    nodes: Mutex<BTreeMap<String, NodeProcess>>,
+    wan_links: WanLinks,
+    processes_by_node_name: Mutex<BTreeMap<String, NodeProcess>>,
 }
 
 impl LocalCluster {
     /// Creates any missing cluster files, and starts the emulated links between regions and the node
     /// processes. Does not wait for the nodes to become ready.
     pub async fn start(spec: LocalClusterSpec) -> Result<Self, CliError> {
-        check_ports(&spec.state)?;
+        ensure_node_ports_free(&spec.cluster_state)?;
         spec.create_files()?;
-        let links = WanLinks::start(&spec).await?;
+        let wan_links = WanLinks::start(&spec).await?;
         let mut nodes = BTreeMap::new();
-        for node in &spec.state.nodes {
-            let mut process = NodeProcess::new(node.name.clone(), spec.log_file(&node.name));
-            process.start(&spec.write_config(node, &links.routes_for_node(&node.name))?)?;
+        for node in &spec.cluster_state.nodes {
+            let mut process = NodeProcess::new(node.name.clone(), spec.node_log_file(&node.name));
+            process.start(&spec.write_node_config(node, &wan_links.proxy_addresses_for_node(&node.name))?)?;
             nodes.insert(node.name.clone(), process);
         }
-        Ok(Self { spec, links, nodes: Mutex::new(nodes) })
+        Ok(Self { spec, wan_links, processes_by_node_name: Mutex::new(nodes) })
     }
 
     /// Returns the cluster's regions, node addresses and certificate paths.
-    pub fn state(&self) -> &ClusterState {
-        &self.spec.state
+    pub fn cluster_state(&self) -> &ClusterState {
+        &self.spec.cluster_state
     }
 
     /// Returns the specification that the cluster was started from.
@@ -56,16 +56,19 @@ impl LocalCluster {
     }
 
     /// Returns the emulated links between the cluster's regions.
-    pub fn links(&self) -> &WanLinks {
-        &self.links
+    pub fn wan_links(&self) -> &WanLinks {
+        &self.wan_links
     }
 
     /// Waits until all nodes are ready, agree on the assignment of partitions, and have finished rebalancing.
     /// Calls `on_progress` with the nodes' statuses after each poll.
-    pub async fn wait_until_ready(&self, mut on_progress: impl FnMut(&[NodeView])) -> Result<(), CliError> {
+    pub async fn wait_until_ready(
+        &self,
+        mut on_progress: impl FnMut(&[NodeStatusView]),
+    ) -> Result<(), CliError> {
         let started = host::now();
         loop {
-            self.check_alive().await?;
+            self.ensure_no_node_crashed().await?;
             let views = self.fetch_node_views(false).await;
             on_progress(&views);
             if is_cluster_stable(&views) {
@@ -78,11 +81,11 @@ impl LocalCluster {
         }
     }
 
-    fn not_ready_error(&self, views: &[NodeView]) -> CliError {
+    fn not_ready_error(&self, views: &[NodeStatusView]) -> CliError {
         let waiting = views.iter().filter(|view| !view.is_ready());
         let lines: Vec<String> =
             waiting.map(|view| format!("  {}: {}", view.node.name, view.readiness_description())).collect();
-        CliError::Failed(format!(
+        CliError::Other(format!(
             "not all nodes became ready within {} s:\n{}\nlogs are in {}",
             READY_TIMEOUT.as_secs(),
             lines.join("\n"),
@@ -92,47 +95,47 @@ impl LocalCluster {
 
     /// Fetches the status of every node, optionally with each partition's digest (content hash). For an
     /// unreachable node, the result contains the error instead.
-    pub async fn fetch_node_views(&self, include_digests: bool) -> Vec<NodeView> {
-        match connect_to_region(self.state(), None, STATUS_TIMEOUT).await {
-            Ok(client) => fetch_node_views(&client, self.state(), include_digests).await,
+    pub async fn fetch_node_views(&self, include_digests: bool) -> Vec<NodeStatusView> {
+        match connect_to_region(self.cluster_state(), None, STATUS_TIMEOUT).await {
+            Ok(client) => fetch_node_views(&client, self.cluster_state(), include_digests).await,
             Err(error) => self.unreachable_node_views(&error.to_string()),
         }
     }
 
-    fn unreachable_node_views(&self, reason: &str) -> Vec<NodeView> {
-        let silent = |node: &NodeEntry| NodeView {
+    fn unreachable_node_views(&self, reason: &str) -> Vec<NodeStatusView> {
+        let unreachable_view = |node: &NodeEntry| NodeStatusView {
             node: node.clone(),
             is_voter: false,
             status: Err(reason.to_owned()),
         };
-        self.state().nodes.iter().map(silent).collect()
+        self.cluster_state().nodes.iter().map(unreachable_view).collect()
     }
 
     /// Waits until the node `name` is ready.
     pub async fn wait_until_node_ready(&self, name: &str) -> Result<(), CliError> {
-        let node = self.state().node(name)?;
+        let node = self.cluster_state().find_node(name)?;
         let started = host::now();
         while started.elapsed() < READY_TIMEOUT {
-            self.check_alive().await?;
-            if let Ok(client) = connect_via_node(self.state(), node, STATUS_TIMEOUT).await
+            self.ensure_no_node_crashed().await?;
+            if let Ok(client) = connect_via_node(self.cluster_state(), node, STATUS_TIMEOUT).await
                 && client.status(&node.address, false).await.is_ok_and(|status| status.ready)
             {
                 return Ok(());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err(CliError::Failed(format!("{name} did not become ready within {} s", READY_TIMEOUT.as_secs())))
+        Err(CliError::Other(format!("{name} did not become ready within {} s", READY_TIMEOUT.as_secs())))
     }
 
     /// Waits until the replicas of every partition have equal digests (content hashes). Returns `false` if
     /// they still differ after `timeout`.
-    pub async fn wait_for_convergence(&self, limit: Duration) -> bool {
+    pub async fn wait_for_convergence(&self, timeout: Duration) -> bool {
         let started = host::now();
         loop {
             if compare_digests(&self.fetch_node_views(true).await).is_converged() {
                 return true;
             }
-            if started.elapsed() > limit {
+            if started.elapsed() > timeout {
                 return false;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -140,28 +143,28 @@ impl LocalCluster {
     }
 
     /// Returns an error if any node has exited unexpectedly.
-    pub async fn check_alive(&self) -> Result<(), CliError> {
-        let mut nodes = self.nodes.lock().await;
+    pub async fn ensure_no_node_crashed(&self) -> Result<(), CliError> {
+        let mut nodes = self.processes_by_node_name.lock().await;
         nodes.values_mut().find_map(NodeProcess::take_unexpected_exit).map_or(Ok(()), Err)
     }
 
     /// Returns the name and process ID of every node.
     pub async fn process_reports(&self) -> Vec<NodeProcessReport> {
-        self.nodes.lock().await.values_mut().map(NodeProcess::report).collect()
+        self.processes_by_node_name.lock().await.values_mut().map(NodeProcess::process_report).collect()
     }
 
     /// Kills a node immediately, simulating a crash.
     pub async fn kill_node(&self, name: &str) -> Result<(), CliError> {
-        self.state().node(name)?;
-        let mut nodes = self.nodes.lock().await;
+        self.cluster_state().find_node(name)?;
+        let mut nodes = self.processes_by_node_name.lock().await;
         let Some(node) = nodes.get_mut(name) else { return Ok(()) };
         node.kill().await
     }
 
     /// Stops a node gracefully and waits for it to exit.
     pub async fn stop_node(&self, name: &str) -> Result<(), CliError> {
-        self.state().node(name)?;
-        let mut nodes = self.nodes.lock().await;
+        self.cluster_state().find_node(name)?;
+        let mut nodes = self.processes_by_node_name.lock().await;
         let Some(node) = nodes.get_mut(name) else { return Ok(()) };
         node.stop().await
     }
@@ -169,15 +172,18 @@ impl LocalCluster {
     /// Stops a node if it is running, and starts it again with its existing data.
     pub async fn restart_node(&self, name: &str) -> Result<(), CliError> {
         self.stop_node(name).await?;
-        let config = self.spec.write_config(self.state().node(name)?, &self.links.routes_for_node(name))?;
-        let mut nodes = self.nodes.lock().await;
+        let config = self.spec.write_node_config(
+            self.cluster_state().find_node(name)?,
+            &self.wan_links.proxy_addresses_for_node(name),
+        )?;
+        let mut nodes = self.processes_by_node_name.lock().await;
         let Some(node) = nodes.get_mut(name) else { return Ok(()) };
         node.start(&config)
     }
 
     /// Stops all nodes concurrently and waits for them to exit.
     pub async fn stop(&self) -> Result<(), CliError> {
-        let mut nodes = self.nodes.lock().await;
+        let mut nodes = self.processes_by_node_name.lock().await;
         for node in nodes.values_mut() {
             node.request_shutdown().await;
         }
@@ -189,7 +195,7 @@ impl LocalCluster {
 }
 
 /// Checks that every node's port is free, so that a conflict produces one clear error before any node starts.
-fn check_ports(state: &ClusterState) -> Result<(), CliError> {
+fn ensure_node_ports_free(state: &ClusterState) -> Result<(), CliError> {
     for node in &state.nodes {
         if let Err(error) = std::net::TcpListener::bind(&node.address) {
             return Err(CliError::Usage(format!(

@@ -15,20 +15,20 @@ use crate::dev_ca::TlsDir;
 use crate::error::CliError;
 use crate::host;
 use crate::private_files::{create_private_dir, read_or_create_secret, write_private_file};
-use crate::wan::LinkShape;
+use crate::wan::LinkConditions;
 
 const REGIONS_DEFAULT: [&str; 3] = ["eu", "us", "ap"];
-const NODES_DEFAULT: u16 = 3;
+const NODES_PER_REGION_DEFAULT: u16 = 3;
 /// The port of a local cluster's first node, unless the user chooses another.
 pub const BASE_PORT_DEFAULT: u16 = 7001;
 /// The cache size of each node in a local cluster. A node's usual default, half of the machine's memory, is
 /// too large because these nodes share one machine.
-const CACHE_BYTES: u64 = 256 << 20;
+const CACHE_BYTES_PER_NODE: u64 = 256 << 20;
 
 /// The access control rules for a local cluster that enables access control. They give the cluster's only
 /// client every role and an unreachably high rate limit, so that benchmarks measure only the cost of the
 /// checks.
-const ALLOW_ALL_GRANTS: &str = r#"
+const ALLOW_ALL_GRANTS_TOML: &str = r#"
 [[grant]]
 client = "client"
 namespaces = ["*"]
@@ -41,7 +41,7 @@ calls_per_second_max = 4_000_000_000
 
 /// The proxy addresses through which a node reaches its peers in other regions, keyed by the peer's region
 /// and then by its name.
-pub(crate) type Routes = BTreeMap<String, BTreeMap<String, String>>;
+pub(crate) type PeerProxyAddresses = BTreeMap<String, BTreeMap<String, String>>;
 
 /// Everything needed to start a local cluster: its directory, nodes, ports and settings.
 #[derive(Clone, Debug)]
@@ -49,9 +49,9 @@ pub struct LocalClusterSpec {
     /// The cluster's data directory.
     pub dir: PathBuf,
     /// The regions, nodes and file paths that other commands read from `cluster.json`.
-    pub state: ClusterState,
+    pub cluster_state: ClusterState,
     /// The latency, jitter and bandwidth of the links between regions.
-    pub(crate) link_shape: LinkShape,
+    pub(crate) link_conditions: LinkConditions,
     /// The HTTP port for the first node's web console and metrics. Each further node uses the next higher
     /// port. `None` disables this listener on all nodes.
     pub operations_base_port: Option<u16>,
@@ -59,7 +59,7 @@ pub struct LocalClusterSpec {
     /// Redis listener on all nodes.
     pub redis_base_port: Option<u16>,
     /// The storage engine settings of every node.
-    pub engine: EngineSection,
+    pub engine_config: EngineSection,
     /// Whether nodes enforce role-based access control and a rate limit, and write an audit log.
     pub has_access_control: bool,
 }
@@ -69,23 +69,24 @@ impl LocalClusterSpec {
     /// node count or base port differ from those of an existing cluster.
     pub fn new(dir: &Path, shape: &ClusterShape, base_port: Option<u16>) -> Result<Self, CliError> {
         create_private_dir(dir)?;
-        let dir = fs::canonicalize(dir).map_err(|error| CliError::file_io("cannot find", dir, error))?;
-        let state = match ClusterState::read_if_exists(&dir)? {
-            Some(state) => validate_existing_cluster(state, &dir, shape, base_port)?,
+        let dir =
+            fs::canonicalize(dir).map_err(|error| CliError::from_file_error("cannot find", dir, error))?;
+        let cluster_state = match ClusterState::read_if_exists(&dir)? {
+            Some(cluster_state) => validate_existing_cluster(cluster_state, &dir, shape, base_port)?,
             None => new_cluster_state(&dir, shape, base_port)?,
         };
-        let link = LinkShape {
-            delay: shape.wan,
+        let link = LinkConditions {
+            one_way_latency: shape.wan,
             jitter: shape.wan_jitter,
             bandwidth_bytes_per_s: shape.wan_bandwidth,
         };
         Ok(Self {
             dir,
-            state,
-            link_shape: link,
+            cluster_state,
+            link_conditions: link,
             operations_base_port: None,
             redis_base_port: None,
-            engine: EngineSection::default(),
+            engine_config: EngineSection::default(),
             has_access_control: false,
         })
     }
@@ -93,17 +94,17 @@ impl LocalClusterSpec {
     /// Creates any missing certificates, secrets and subdirectories, and writes `cluster.json`.
     pub(crate) fn create_files(&self) -> Result<(), CliError> {
         let nodes: Vec<(String, String)> =
-            self.state.nodes.iter().map(|node| (node.region.clone(), node.name.clone())).collect();
-        self.tls_dir().ensure_certificates(&self.state.cluster_id, &nodes)?;
+            self.cluster_state.nodes.iter().map(|node| (node.region.clone(), node.name.clone())).collect();
+        self.tls_dir().ensure_certificates_exist(&self.cluster_state.cluster_id, &nodes)?;
         for subdirectory in ["nodes", "config", "logs"] {
             create_private_dir(&self.dir.join(subdirectory))?;
         }
         read_or_create_secret(&self.cluster_key_file())?;
         read_or_create_secret(&self.console_password_file())?;
         if self.has_access_control {
-            write_private_file(&self.grants_file(), ALLOW_ALL_GRANTS)?;
+            write_private_file(&self.grants_file(), ALLOW_ALL_GRANTS_TOML)?;
         }
-        self.state.write(&self.dir)
+        self.cluster_state.write(&self.dir)
     }
 
     /// Returns the HTTP address of a node's web console and metrics, or `None` if that listener is disabled.
@@ -118,7 +119,7 @@ impl LocalClusterSpec {
 
     /// Returns the loopback address whose port is `first_port` plus the node's index in the cluster.
     fn address_from_base_port(&self, first_port: Option<u16>, node: &NodeEntry) -> Option<String> {
-        let node_index = self.state.nodes.iter().position(|other| other.name == node.name)?;
+        let node_index = self.cluster_state.nodes.iter().position(|other| other.name == node.name)?;
         let port = first_port?.checked_add(u16::try_from(node_index).ok()?)?;
         Some(format!("127.0.0.1:{port}"))
     }
@@ -129,17 +130,21 @@ impl LocalClusterSpec {
     }
 
     /// Writes a node's configuration file and returns its path.
-    pub(crate) fn write_config(&self, node: &NodeEntry, routes: &Routes) -> Result<PathBuf, CliError> {
+    pub(crate) fn write_node_config(
+        &self,
+        node: &NodeEntry,
+        routes: &PeerProxyAddresses,
+    ) -> Result<PathBuf, CliError> {
         let path = self.dir.join("config").join(format!("{}.toml", node.name));
-        let text = toml::to_string(&self.node_config(node, routes)).map_err(|error| {
-            CliError::Failed(format!("cannot write the configuration of {}: {error}", node.name))
+        let text = toml::to_string(&self.build_node_config(node, routes)).map_err(|error| {
+            CliError::Other(format!("cannot write the configuration of {}: {error}", node.name))
         })?;
         write_private_file(&path, &text)?;
         Ok(path)
     }
 
     /// Returns the path of the log file that receives a node's stdout and stderr.
-    pub(crate) fn log_file(&self, name: &str) -> PathBuf {
+    pub(crate) fn node_log_file(&self, name: &str) -> PathBuf {
         self.dir.join("logs").join(format!("{name}.log"))
     }
 
@@ -156,8 +161,8 @@ impl LocalClusterSpec {
         self.dir.join("grants.toml")
     }
 
-    fn node_config(&self, node: &NodeEntry, routes: &Routes) -> NodeConfigFile {
-        let first = &self.state.nodes[0];
+    fn build_node_config(&self, node: &NodeEntry, routes: &PeerProxyAddresses) -> NodeConfigFile {
+        let first = &self.cluster_state.nodes[0];
         let is_first = node.name == first.name;
         // Dial seeds through the emulated links, so that a network partition also prevents a node from
         // joining.
@@ -167,10 +172,10 @@ impl LocalClusterSpec {
         };
         // The first node also needs seeds. If its data was deleted, it must learn from them that the cluster
         // exists instead of bootstrapping again.
-        let seeds = if is_first { &self.state.nodes[1..] } else { &self.state.nodes[..1] };
+        let seeds = if is_first { &self.cluster_state.nodes[1..] } else { &self.cluster_state.nodes[..1] };
         NodeConfigFile {
             node: NodeSection {
-                cluster_id: self.state.cluster_id.clone(),
+                cluster_id: self.cluster_state.cluster_id.clone(),
                 name: node.name.clone(),
                 region: node.region.clone(),
                 listen: node.address.clone(),
@@ -194,7 +199,7 @@ impl LocalClusterSpec {
                 console_password_file: self.console_password_file(),
             },
             redis: RedisSection { listen: self.redis_address(node).unwrap_or_default() },
-            engine: self.engine,
+            engine: self.engine_config,
             access: self.has_access_control.then(|| AccessSection { grants_file: self.grants_file() }),
             audit: self.has_access_control.then(|| AuditSection {
                 file: self.dir.join("logs").join(format!("{}.audit.jsonl", node.name)),
@@ -262,7 +267,7 @@ pub struct EngineSection {
 impl Default for EngineSection {
     fn default() -> Self {
         Self {
-            cache_bytes_max: CACHE_BYTES,
+            cache_bytes_max: CACHE_BYTES_PER_NODE,
             removal_margin_ms: None,
             sweep_interval_ms: None,
             log_disk_bytes_max: None,
@@ -282,7 +287,7 @@ struct NodeSection {
     #[serde(skip_serializing_if = "Option::is_none")]
     bootstrap_wait_ms: Option<u64>,
     seeds: Vec<String>,
-    routes: Routes,
+    routes: PeerProxyAddresses,
 }
 
 #[derive(Serialize)]
@@ -303,9 +308,9 @@ fn new_cluster_state(
     base_port: Option<u16>,
 ) -> Result<ClusterState, CliError> {
     let regions = shape.regions.clone().unwrap_or_else(|| REGIONS_DEFAULT.map(String::from).to_vec());
-    let nodes = shape.nodes.unwrap_or(NODES_DEFAULT);
+    let nodes = shape.nodes.unwrap_or(NODES_PER_REGION_DEFAULT);
     let base_port = base_port.unwrap_or(BASE_PORT_DEFAULT);
-    check_regions(&regions)?;
+    validate_region_names(&regions)?;
     let count = regions.len() * usize::from(nodes);
     if usize::from(base_port) + count > usize::from(u16::MAX) {
         return Err(CliError::Usage(format!(
@@ -315,7 +320,7 @@ fn new_cluster_state(
     Ok(ClusterState::new(dir, regions, nodes, base_port))
 }
 
-fn check_regions(regions: &[String]) -> Result<(), CliError> {
+fn validate_region_names(regions: &[String]) -> Result<(), CliError> {
     for (index, region) in regions.iter().enumerate() {
         let valid = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_.-".contains(c);
         if region.is_empty() || region.len() > 32 || !region.chars().all(valid) {
@@ -366,7 +371,7 @@ pub fn find_free_base_port(count: usize) -> Result<u16, CliError> {
             return Ok(base);
         }
     }
-    Err(CliError::Failed(format!("cannot find {count} consecutive free ports between 12000 and 30000")))
+    Err(CliError::Other(format!("cannot find {count} consecutive free ports between 12000 and 30000")))
 }
 
 #[cfg(test)]
@@ -387,10 +392,13 @@ mod tests {
         let plan =
             LocalClusterSpec::new(dir.path(), &cluster_shape(Some(&["eu", "us"]), Some(1)), None).unwrap();
         let link = BTreeMap::from([("eu-1".to_owned(), "127.0.0.1:9999".to_owned())]);
-        let config = plan.node_config(&plan.state.nodes[1], &BTreeMap::from([("eu".to_owned(), link)]));
+        let config =
+            plan.build_node_config(&plan.cluster_state.nodes[1], &BTreeMap::from([("eu".to_owned(), link)]));
         assert_eq!(config.node.seeds, ["127.0.0.1:9999"]);
         assert!(!config.node.bootstrap);
-        assert!(plan.node_config(&plan.state.nodes[0], &Routes::new()).node.bootstrap);
+        assert!(
+            plan.build_node_config(&plan.cluster_state.nodes[0], &PeerProxyAddresses::new()).node.bootstrap
+        );
     }
 
     #[test]
@@ -401,7 +409,7 @@ mod tests {
                 .unwrap();
         plan.create_files().unwrap();
         let again = LocalClusterSpec::new(dir.path(), &cluster_shape(None, None), None).unwrap();
-        assert_eq!(again.state, plan.state);
+        assert_eq!(again.cluster_state, plan.cluster_state);
         let other = LocalClusterSpec::new(dir.path(), &cluster_shape(None, Some(3)), None).unwrap_err();
         assert!(other.to_string().contains("--nodes 2"), "{other}");
     }
@@ -425,7 +433,7 @@ mod tests {
         plan.create_files().unwrap();
         let link = BTreeMap::from([("eu-1".to_owned(), "127.0.0.1:9999".to_owned())]);
         let routes = BTreeMap::from([("eu".to_owned(), link)]);
-        let path = plan.write_config(&plan.state.nodes[1], &routes).unwrap();
+        let path = plan.write_node_config(&plan.cluster_state.nodes[1], &routes).unwrap();
         let config = sojourn_node::config::Config::read(&path).unwrap();
         assert_eq!(config.node.name, "us-1");
         assert!(config.audit.file.as_os_str().is_empty());
@@ -438,7 +446,7 @@ mod tests {
             LocalClusterSpec::new(dir.path(), &cluster_shape(Some(&["eu"]), Some(1)), None).unwrap();
         plan.has_access_control = true;
         plan.create_files().unwrap();
-        let path = plan.write_config(&plan.state.nodes[0], &Routes::new()).unwrap();
+        let path = plan.write_node_config(&plan.cluster_state.nodes[0], &PeerProxyAddresses::new()).unwrap();
         let config = sojourn_node::config::Config::read(&path).unwrap();
         assert!(!config.audit.file.as_os_str().is_empty());
         let grants = fs::read_to_string(&config.access.grants_file).unwrap();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::dev_ca::{CLIENT_NAME, TlsDir};
+use crate::dev_ca::{DEV_CLIENT_NAME, TlsDir};
 use crate::error::CliError;
 
 /// The name of the state file in the cluster's data directory.
@@ -49,19 +49,19 @@ impl ClusterState {
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(CliError::file_io("cannot read", &path, error)),
+            Err(error) => return Err(CliError::from_file_error("cannot read", &path, error)),
         };
         let Self { cluster_id, regions, nodes, .. } = serde_json::from_str(&text)
-            .map_err(|error| CliError::Failed(format!("{} is corrupt: {error}", path.display())))?;
+            .map_err(|error| CliError::Other(format!("{} is corrupt: {error}", path.display())))?;
         // Ignore the stored paths, which exist for other programs. They are wrong if the directory has been
         // moved or copied.
-        Ok(Some(Self::in_directory(dir, cluster_id, regions, nodes)))
+        Ok(Some(Self::with_paths_under_dir(dir, cluster_id, regions, nodes)))
     }
 
     /// Reads `cluster.json` in `dir`, and fails if the directory contains no cluster.
     pub fn read(dir: &Path) -> Result<Self, CliError> {
         Self::read_if_exists(dir)?.ok_or_else(|| {
-            CliError::Unreachable(format!(
+            CliError::ClusterUnreachable(format!(
                 "no local cluster found in {}; start one with `sojourn up --data {0}`, or select another \
                  cluster with --data, --context or --endpoints",
                 dir.display()
@@ -76,7 +76,7 @@ impl ClusterState {
         let text = serde_json::to_string_pretty(self).unwrap_or_default();
         fs::write(&temp_path, text)
             .and_then(|()| fs::rename(&temp_path, &path))
-            .map_err(|error| CliError::file_io("cannot write", &path, error))
+            .map_err(|error| CliError::from_file_error("cannot write", &path, error))
     }
 
     /// Creates the state of a new local cluster in `dir`. Its nodes get consecutive ports starting at
@@ -90,18 +90,23 @@ impl ClusterState {
             address: format!("127.0.0.1:{port}"),
         });
         let nodes = nodes.collect();
-        Self::in_directory(dir, "dev".into(), regions, nodes)
+        Self::with_paths_under_dir(dir, "dev".into(), regions, nodes)
     }
 
-    fn in_directory(dir: &Path, cluster_id: String, regions: Vec<String>, nodes: Vec<NodeEntry>) -> Self {
+    fn with_paths_under_dir(
+        dir: &Path,
+        cluster_id: String,
+        regions: Vec<String>,
+        nodes: Vec<NodeEntry>,
+    ) -> Self {
         let tls = TlsDir::new(dir.join("tls"));
         Self {
             cluster_id,
             nodes,
             regions,
             ca_file: tls.ca_path(),
-            cert_file: tls.cert_path(CLIENT_NAME),
-            key_file: tls.key_path(CLIENT_NAME),
+            cert_file: tls.cert_path(DEV_CLIENT_NAME),
+            key_file: tls.key_path(DEV_CLIENT_NAME),
             control_socket: dir.join("control.sock"),
         }
     }
@@ -112,7 +117,7 @@ impl ClusterState {
     }
 
     /// Returns an error that lists the available regions if `region` is not one of them.
-    pub fn check_region(&self, region: &str) -> Result<(), CliError> {
+    pub fn ensure_region_exists(&self, region: &str) -> Result<(), CliError> {
         if self.regions.iter().any(|known| known == region) {
             return Ok(());
         }
@@ -123,7 +128,7 @@ impl ClusterState {
     }
 
     /// Returns the node named `name`, or an error that lists the available nodes.
-    pub fn node(&self, name: &str) -> Result<&NodeEntry, CliError> {
+    pub fn find_node(&self, name: &str) -> Result<&NodeEntry, CliError> {
         self.nodes.iter().find(|node| node.name == name).ok_or_else(|| {
             let names: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
             CliError::Usage(format!("unknown node {name:?}; available nodes: {}", names.join(", ")))
@@ -158,7 +163,7 @@ mod tests {
     #[test]
     fn unknown_node_or_region_error_lists_valid_names() {
         let state = ClusterState::new(Path::new("/x"), vec!["eu".into()], 2, 7001);
-        assert!(state.node("eu-9").unwrap_err().to_string().contains("eu-1, eu-2"));
-        assert!(state.check_region("mars").unwrap_err().to_string().contains("eu"));
+        assert!(state.find_node("eu-9").unwrap_err().to_string().contains("eu-1, eu-2"));
+        assert!(state.ensure_region_exists("mars").unwrap_err().to_string().contains("eu"));
     }
 }

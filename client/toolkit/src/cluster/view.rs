@@ -15,7 +15,7 @@ use crate::error::CliError;
 
 /// A node together with the result of requesting its status.
 #[derive(Clone, Debug)]
-pub struct NodeView {
+pub struct NodeStatusView {
     /// The node's name, region and address.
     pub node: NodeEntry,
     /// Whether the node votes in Raft. Only [`fetch_member_views`] fills this in; other functions leave it
@@ -30,8 +30,8 @@ pub(crate) async fn fetch_node_views(
     client: &Client,
     state: &ClusterState,
     include_digests: bool,
-) -> Vec<NodeView> {
-    let fetch_view = async |node: &NodeEntry| NodeView {
+) -> Vec<NodeStatusView> {
+    let fetch_view = async |node: &NodeEntry| NodeStatusView {
         node: node.clone(),
         is_voter: false,
         status: client.status(&node.address, include_digests).await.map_err(|error| error.to_string()),
@@ -44,8 +44,8 @@ pub async fn fetch_member_views(
     location: &ClusterLocation,
     timeout: Duration,
     include_digests: bool,
-) -> Result<Vec<NodeView>, CliError> {
-    let mut state = location.load_state().await?;
+) -> Result<Vec<NodeStatusView>, CliError> {
+    let mut state = location.load_cluster_state().await?;
     let client = connect_to_region(&state, None, timeout).await?;
     let members = client.members().await.map(|known| known.members).unwrap_or_default();
     drop_removed_members(&mut state, &members);
@@ -68,14 +68,14 @@ fn drop_removed_members(state: &mut ClusterState, members: &[Member]) {
     });
 }
 
-impl NodeView {
+impl NodeStatusView {
     /// Returns whether the node responded and is ready to serve requests.
     pub fn is_ready(&self) -> bool {
         self.status.as_ref().is_ok_and(|status| status.ready)
     }
 
     /// Returns `ready`, `not ready` or `unreachable`.
-    pub fn state_label(&self) -> &'static str {
+    pub fn readiness_label(&self) -> &'static str {
         match &self.status {
             Ok(status) if status.ready => "ready",
             Ok(_) => "not ready",
@@ -87,33 +87,33 @@ impl NodeView {
     pub fn readiness_description(&self) -> String {
         match &self.status {
             Ok(status) if !status.ready => format!("not ready: {}", status.not_ready_reasons.join("; ")),
-            _ => self.state_label().to_owned(),
+            _ => self.readiness_label().to_owned(),
         }
     }
 
     /// Returns the number of live sessions on the node, or `None` if it did not respond. Older releases do
     /// not report that number, so their total record count is returned instead.
-    pub fn live_sessions(&self) -> Option<u64> {
+    pub fn live_session_count(&self) -> Option<u64> {
         let status = self.status.as_ref().ok()?;
         Some(status.live_sessions.unwrap_or(status.sessions))
     }
 
     /// Returns the node's largest replication lag to any peer, in milliseconds.
-    pub fn lag_ms(&self) -> u64 {
+    pub fn highest_replication_lag_ms(&self) -> u64 {
         let peers = self.status.as_ref().map(|status| status.peers.as_slice()).unwrap_or_default();
         peers.iter().map(|peer| peer.lag_ms).max().unwrap_or(0)
     }
 }
 
 /// Returns whether all nodes are ready, agree on the assignment of partitions, and have finished rebalancing.
-pub(crate) fn is_cluster_stable(views: &[NodeView]) -> bool {
+pub(crate) fn is_cluster_stable(views: &[NodeStatusView]) -> bool {
     let layouts: BTreeSet<(u64, u64)> = views
         .iter()
         .filter_map(|view| view.status.as_ref().ok())
         .map(|status| (status.layout_version, status.next_layout_version))
         .collect();
     let has_one_stable_layout = layouts.len() == 1 && layouts.iter().all(|(_, next)| *next == 0);
-    has_one_stable_layout && views.iter().all(NodeView::is_ready)
+    has_one_stable_layout && views.iter().all(NodeStatusView::is_ready)
 }
 
 /// The result of comparing the digests (content hashes) of every partition's replicas.
@@ -121,9 +121,9 @@ pub(crate) fn is_cluster_stable(views: &[NodeView]) -> bool {
 pub struct DigestComparison {
     /// The number of partitions that could be compared, because at least two replicas returned a content
     /// hash.
-    pub compared_partitions: usize,
+    pub compared_partition_count: usize,
     /// The number of partitions that could not be compared, because only one replica returned a content hash.
-    pub single_replica_partitions: usize,
+    pub single_replica_partition_count: usize,
     /// The partitions whose replicas differ, by partition number. Each value groups the names of the nodes
     /// that have identical content.
     pub divergent_partitions: BTreeMap<u32, Vec<Vec<String>>>,
@@ -136,14 +136,14 @@ impl DigestComparison {
     /// Returns whether every node returned digests (content hashes), and the replicas of every partition
     /// match. A partition with a single replica counts as matching.
     pub fn is_converged(&self) -> bool {
-        self.compared_partitions + self.single_replica_partitions > 0
+        self.compared_partition_count + self.single_replica_partition_count > 0
             && self.divergent_partitions.is_empty()
             && self.nodes_without_digests.is_empty()
     }
 }
 
 /// Compares each partition's digest (content hash) across all the nodes in `views`.
-pub fn compare_digests(views: &[NodeView]) -> DigestComparison {
+pub fn compare_digests(views: &[NodeStatusView]) -> DigestComparison {
     let mut comparison = DigestComparison::default();
     let mut partitions: BTreeMap<u32, BTreeMap<Bytes, Vec<String>>> = BTreeMap::new();
     for view in views {
@@ -160,8 +160,8 @@ pub fn compare_digests(views: &[NodeView]) -> DigestComparison {
     }
     for (partition, nodes_by_digest) in partitions {
         match nodes_by_digest.values().map(Vec::len).sum::<usize>() {
-            0 | 1 => comparison.single_replica_partitions += 1,
-            _ => comparison.compared_partitions += 1,
+            0 | 1 => comparison.single_replica_partition_count += 1,
+            _ => comparison.compared_partition_count += 1,
         }
         if nodes_by_digest.len() > 1 {
             comparison.divergent_partitions.insert(partition, nodes_by_digest.into_values().collect());
@@ -176,7 +176,7 @@ mod tests {
 
     use super::*;
 
-    fn view_with_digests(name: &str, digests: &[(u32, &'static str)]) -> NodeView {
+    fn view_with_digests(name: &str, digests: &[(u32, &'static str)]) -> NodeStatusView {
         let digest = |(partition, digest): &(u32, &'static str)| PartitionDigest {
             partition: *partition,
             digest: Bytes::from_static(digest.as_bytes()),
@@ -184,7 +184,11 @@ mod tests {
         };
         let digests = digests.iter().map(digest).collect();
         let node = NodeEntry { name: name.into(), region: "eu".into(), address: String::new() };
-        NodeView { node, is_voter: false, status: Ok(GetStatusResponse { digests, ..Default::default() }) }
+        NodeStatusView {
+            node,
+            is_voter: false,
+            status: Ok(GetStatusResponse { digests, ..Default::default() }),
+        }
     }
 
     #[test]
@@ -196,14 +200,14 @@ mod tests {
         ];
         let comparison = compare_digests(&views);
         assert!(comparison.is_converged());
-        assert_eq!(comparison.compared_partitions, 2);
+        assert_eq!(comparison.compared_partition_count, 2);
     }
 
     #[test]
     fn single_replica_is_converged_but_no_responses_is_not() {
         let comparison = compare_digests(&[view_with_digests("a", &[(0, "x"), (1, "y")])]);
         assert!(comparison.is_converged());
-        assert_eq!((comparison.compared_partitions, comparison.single_replica_partitions), (0, 2));
+        assert_eq!((comparison.compared_partition_count, comparison.single_replica_partition_count), (0, 2));
         assert!(!compare_digests(&[]).is_converged());
     }
 

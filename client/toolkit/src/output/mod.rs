@@ -77,7 +77,7 @@ impl Output {
     }
 
     /// Writes bytes to standard output without escaping, in either format.
-    pub fn print_raw(&self, bytes: &[u8]) {
+    pub fn print_unescaped(&self, bytes: &[u8]) {
         let mut out = io::stdout().lock();
         // Ignore errors: a closed pipe (`| head`) is not a failure of this command.
         let _ = out.write_all(bytes).and_then(|()| out.flush());
@@ -120,7 +120,7 @@ fn write_line(out: &mut impl Write, text: &str) {
 }
 
 /// Formats a byte count with a binary unit, such as "1.5 KiB" for 1,536.
-pub fn human_bytes(bytes: u64) -> String {
+pub fn format_byte_size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;
     let mut unit = 0;
@@ -137,9 +137,9 @@ mod tests {
 
     #[test]
     fn formats_byte_counts_with_binary_units() {
-        assert_eq!(human_bytes(0), "0 B");
-        assert_eq!(human_bytes(1023), "1023 B");
-        assert_eq!(human_bytes(1536), "1.5 KiB");
-        assert_eq!(human_bytes(5 * 1024 * 1024), "5.0 MiB");
+        assert_eq!(format_byte_size(0), "0 B");
+        assert_eq!(format_byte_size(1023), "1023 B");
+        assert_eq!(format_byte_size(1536), "1.5 KiB");
+        assert_eq!(format_byte_size(5 * 1024 * 1024), "5.0 MiB");
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::shape::{BandwidthLimiter, InOrderArrivals, LinkShape};
+use super::conditions::{BandwidthLimiter, InOrderArrivalScheduler, LinkConditions};
 use crate::host;
 
 /// Whether an emulated link forwards, holds or rejects traffic.
@@ -27,29 +27,29 @@ pub enum LinkMode {
 /// One direction of the emulated network link between two regions. All connections between those regions
 /// share it.
 #[derive(Debug)]
-pub struct Link {
-    shape: LinkShape,
+pub struct WanLink {
+    conditions: LinkConditions,
     mode: watch::Sender<LinkMode>,
     bandwidth_limiter: Mutex<BandwidthLimiter>,
-    rng: Mutex<StdRng>,
-    bytes_total: AtomicU64,
+    jitter_rng: Mutex<StdRng>,
+    sent_bytes_total: AtomicU64,
 }
 
-impl Link {
+impl WanLink {
     /// Creates a link that initially forwards traffic, with the given latency, jitter and bandwidth limit.
-    pub(crate) fn new(shape: LinkShape) -> Self {
+    pub(crate) fn new(conditions: LinkConditions) -> Self {
         Self {
-            shape,
+            conditions,
             mode: watch::Sender::new(LinkMode::Up),
             bandwidth_limiter: Mutex::default(),
-            rng: Mutex::new(host::new_rng()),
-            bytes_total: AtomicU64::new(0),
+            jitter_rng: Mutex::new(host::new_rng()),
+            sent_bytes_total: AtomicU64::new(0),
         }
     }
 
     /// Returns the link's latency, jitter and bandwidth limit.
-    pub(crate) fn shape(&self) -> LinkShape {
-        self.shape
+    pub(crate) fn conditions(&self) -> LinkConditions {
+        self.conditions
     }
 
     /// Returns whether the link currently forwards, holds or rejects traffic.
@@ -58,8 +58,8 @@ impl Link {
     }
 
     /// Returns the total bytes that have entered the link.
-    pub(crate) fn bytes_total(&self) -> u64 {
-        self.bytes_total.load(Ordering::Relaxed)
+    pub(crate) fn sent_bytes_total(&self) -> u64 {
+        self.sent_bytes_total.load(Ordering::Relaxed)
     }
 
     /// Sets whether the link forwards, holds or rejects traffic. The change also applies to existing
@@ -70,12 +70,20 @@ impl Link {
 
     /// Records that `bytes` bytes enter the link now. Returns the time at which they arrive at the other end,
     /// given the link's bandwidth, latency and jitter.
-    pub(crate) fn schedule_arrival(&self, arrival_order: &mut InOrderArrivals, bytes: usize) -> Instant {
-        self.bytes_total.fetch_add(bytes as u64, Ordering::Relaxed);
-        let sent_at = self.bandwidth_limiter.lock().schedule_transmission(host::now(), bytes, &self.shape);
-        let jitter_factor =
-            if self.shape.jitter.is_zero() { 0.0 } else { self.rng.lock().random_range(-1.0..=1.0) };
-        arrival_order.next_arrival(sent_at, &self.shape, jitter_factor)
+    pub(crate) fn schedule_arrival(
+        &self,
+        arrival_order: &mut InOrderArrivalScheduler,
+        bytes: usize,
+    ) -> Instant {
+        self.sent_bytes_total.fetch_add(bytes as u64, Ordering::Relaxed);
+        let sent_at =
+            self.bandwidth_limiter.lock().schedule_transmission(host::now(), bytes, &self.conditions);
+        let jitter_factor = if self.conditions.jitter.is_zero() {
+            0.0
+        } else {
+            self.jitter_rng.lock().random_range(-1.0..=1.0)
+        };
+        arrival_order.next_arrival(sent_at, &self.conditions, jitter_factor)
     }
 
     /// Waits until the time `arrival` has passed and the link is up. Data held by a network partition incurs
@@ -87,7 +95,7 @@ impl Link {
             if mode.changed().await.is_err() {
                 return;
             }
-            tokio::time::sleep(self.shape.delay).await;
+            tokio::time::sleep(self.conditions.one_way_latency).await;
         }
     }
 

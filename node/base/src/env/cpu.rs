@@ -2,7 +2,7 @@
 
 /// The unit in which Linux reports a process's CPU time, in microseconds. It is one clock tick (`USER_HZ`) of
 /// 1/100 s.
-const TICK_US: u64 = 10_000;
+const CLOCK_TICK_US: u64 = 10_000;
 
 /// Returns the user and system CPU time that this process has used, in microseconds. Returns 0 on systems
 /// without `/proc`.
@@ -19,7 +19,7 @@ fn parse_cpu_us(stat: &str) -> Option<u64> {
     let mut fields = after_command.split_ascii_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;
     let system: u64 = fields.next()?.parse().ok()?;
-    Some((user + system) * TICK_US)
+    Some((user + system) * CLOCK_TICK_US)
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 pub use clock::{Clock, Now, SystemClock};
 pub use cpu::process_cpu_us;
-pub use network::{Connection, Endpoints, Listener, Network, TcpNetwork};
+pub use network::{Connection, ConnectionAddresses, Listener, Network, TcpNetwork};
 pub use rng::{Rng, SeedableRng, SharedRng, StdRng};
 pub use spawn::{Spawn, TokioSpawn};
 

@@ -9,9 +9,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
 /// How long an accepted connection may be idle before TCP keepalive probes start.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-const KEEPALIVE_PROBES: u32 = 3;
+const KEEPALIVE_PROBE_COUNT: u32 = 3;
 
 /// A byte stream between two hosts.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -20,19 +20,19 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 
 /// The remote and local addresses of an accepted connection, each as `host:port`.
 #[derive(Clone, Debug)]
-pub struct Endpoints {
+pub struct ConnectionAddresses {
     /// The client's address, used for logging and for throttling password guessing.
-    pub peer: String,
+    pub peer_address: String,
     /// The local address that the client connected to. It is a concrete IP address even if the listener is
     /// bound to a wildcard such as `0.0.0.0`.
-    pub local: String,
+    pub local_address: String,
 }
 
 /// Accepts incoming connections on one address.
 #[async_trait]
 pub trait Listener: Send + 'static {
     /// Waits for the next connection.
-    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, Endpoints)>;
+    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, ConnectionAddresses)>;
 
     /// Returns the address that the listener is bound to, as `host:port`.
     fn local_address(&self) -> io::Result<String>;
@@ -60,11 +60,14 @@ pub struct TcpNetwork;
 
 #[async_trait]
 impl Listener for TcpListener {
-    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, Endpoints)> {
+    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, ConnectionAddresses)> {
         let (stream, peer) = TcpListener::accept(self).await?;
         stream.set_nodelay(true)?;
         enable_keepalive(&stream)?;
-        let endpoints = Endpoints { peer: peer.to_string(), local: stream.local_addr()?.to_string() };
+        let endpoints = ConnectionAddresses {
+            peer_address: peer.to_string(),
+            local_address: stream.local_addr()?.to_string(),
+        };
         Ok((Box::new(stream), endpoints))
     }
 
@@ -79,9 +82,9 @@ fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     // No probes are sent while data is unacknowledged, and retransmission alone takes 15 minutes to give up.
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(KEEPALIVE_IDLE + KEEPALIVE_INTERVAL * KEEPALIVE_PROBES))?;
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
-    socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_PROBES))
+    socket.set_tcp_user_timeout(Some(KEEPALIVE_IDLE_TIME + KEEPALIVE_INTERVAL * KEEPALIVE_PROBE_COUNT))?;
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE_TIME).with_interval(KEEPALIVE_INTERVAL);
+    socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_PROBE_COUNT))
 }
 
 #[async_trait]

@@ -17,7 +17,7 @@ pub trait Spawn: Send + Sync + 'static {
 
     /// Runs a long computation on the current thread, after moving the thread's other tasks elsewhere so that
     /// they are not blocked. In a simulation, time does not advance while it runs.
-    fn compute(&self, work: &mut dyn FnMut()) {
+    fn run_cpu_bound(&self, work: &mut dyn FnMut()) {
         work();
     }
 }
@@ -52,7 +52,7 @@ impl Spawn for TokioSpawn {
         tokio::task::spawn_blocking(work);
     }
 
-    fn compute(&self, work: &mut dyn FnMut()) {
+    fn run_cpu_bound(&self, work: &mut dyn FnMut()) {
         match Handle::current().runtime_flavor() {
             // `block_in_place` panics on a single-threaded runtime.
             RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),

@@ -9,7 +9,7 @@ use super::{ClusterKey, KeyFingerprint};
 /// a key rotation.
 #[derive(Debug)]
 pub struct IdKeys {
-    current: ClusterKey,
+    current_key: ClusterKey,
     additional_keys: Vec<ClusterKey>,
     cluster_key_fingerprint: KeyFingerprint,
 }
@@ -19,11 +19,11 @@ impl IdKeys {
     /// which may be among the given keys.
     #[must_use]
     pub fn new(
-        current: ClusterKey,
+        current_key: ClusterKey,
         others: Vec<ClusterKey>,
         cluster_key_fingerprint: KeyFingerprint,
     ) -> Self {
-        let mut keys = Self { current, additional_keys: Vec::new(), cluster_key_fingerprint };
+        let mut keys = Self { current_key, additional_keys: Vec::new(), cluster_key_fingerprint };
         for other in others {
             if keys.iter_keys().all(|key| key.fingerprint() != other.fingerprint()) {
                 keys.additional_keys.push(other);
@@ -33,14 +33,17 @@ impl IdKeys {
     }
 
     fn iter_keys(&self) -> impl Iterator<Item = &ClusterKey> {
-        std::iter::once(&self.current).chain(&self.additional_keys)
+        std::iter::once(&self.current_key).chain(&self.additional_keys)
     }
 
     /// Returns the secrets for [`sojourn_model::session::Key::derive`]: the current key's secret, for new sessions,
     /// and the secrets of the additional keys.
     #[must_use]
     pub fn session_secrets(&self) -> ([u8; 32], Vec<[u8; 32]>) {
-        (self.current.session_secret(), self.additional_keys.iter().map(ClusterKey::session_secret).collect())
+        (
+            self.current_key.session_secret(),
+            self.additional_keys.iter().map(ClusterKey::session_secret).collect(),
+        )
     }
 
     /// Returns the name and the token signing secret of each key. The current key, which signs new tokens,

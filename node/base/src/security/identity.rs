@@ -95,15 +95,15 @@ impl PeerIdentity {
         let malformed = || IdentityError::Malformed { uri: uri.chars().take(256).collect() };
         let parts: Vec<&str> = uri.strip_prefix(URI_PREFIX).ok_or_else(malformed)?.split('/').collect();
         let (cluster, identity) = match parts.as_slice() {
-            [cluster, "node", region, name] if valid_name(region) && valid_name(name) => {
+            [cluster, "node", region, name] if is_valid_name(region) && is_valid_name(name) => {
                 (*cluster, Self::Node { name: (*name).to_owned(), region: (*region).to_owned() })
             }
-            [cluster, "client", name] if valid_name(name) => {
+            [cluster, "client", name] if is_valid_name(name) => {
                 (*cluster, Self::Client { name: (*name).to_owned() })
             }
             _ => return Err(malformed()),
         };
-        if !valid_name(cluster) {
+        if !is_valid_name(cluster) {
             return Err(malformed());
         }
         Ok((cluster.to_owned(), identity))
@@ -146,7 +146,7 @@ impl fmt::Display for PeerIdentity {
 /// Returns whether `name` is a valid cluster ID, region name, node name or client name: 1 to 64 characters
 /// from `[a-z0-9_.-]`.
 #[must_use]
-pub fn valid_name(name: &str) -> bool {
+pub fn is_valid_name(name: &str) -> bool {
     let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.' | b'-');
     !name.is_empty() && name.len() <= NAME_BYTES_MAX && name.bytes().all(allowed)
 }
@@ -157,6 +157,12 @@ impl PeerIdentity {
     pub fn read(der: &[u8]) -> Result<(String, Self), IdentityError> {
         Self::cluster_and_identity_from_certificate(der)
     }
+}
+
+#[deprecated(note = "renamed to `is_valid_name`")]
+#[doc(hidden)]
+pub fn valid_name(name: &str) -> bool {
+    is_valid_name(name)
 }
 
 #[cfg(test)]

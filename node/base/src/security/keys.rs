@@ -7,11 +7,11 @@ use zeroize::Zeroize;
 
 use super::KeyFingerprint;
 
-const SESSION_KEY_CONTEXT: &str = "sojourn 2026-11 session key hash v1";
-const AT_REST_CONTEXT: &str = "sojourn 2026-11 store sealing v1";
-const TOKEN_CONTEXT: &str = "sojourn 2026-12 token signing v1";
-const AUDIT_CONTEXT: &str = "sojourn 2026-12 audit log v1";
-const FINGERPRINT_CONTEXT: &str = "sojourn 2026-12 cluster key fingerprint v1";
+const SESSION_SECRET_DERIVATION_CONTEXT: &str = "sojourn 2026-11 session key hash v1";
+const AT_REST_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 store sealing v1";
+const TOKEN_SECRET_DERIVATION_CONTEXT: &str = "sojourn 2026-12 token signing v1";
+const AUDIT_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-12 audit log v1";
+const FINGERPRINT_DERIVATION_CONTEXT: &str = "sojourn 2026-12 cluster key fingerprint v1";
 
 /// The 32-byte secret that all nodes of a cluster share. Its memory is zeroed on drop.
 pub struct ClusterKey {
@@ -67,32 +67,32 @@ impl ClusterKey {
     /// Derives the secret with which [`sojourn_model::session::Key::derive`] hashes session IDs.
     #[must_use]
     pub fn session_secret(&self) -> [u8; 32] {
-        blake3::derive_key(SESSION_KEY_CONTEXT, &self.bytes)
+        blake3::derive_key(SESSION_SECRET_DERIVATION_CONTEXT, &self.bytes)
     }
 
     /// Derives the key that encrypts data at rest.
     #[must_use]
     pub fn at_rest_key(&self) -> [u8; 32] {
-        blake3::derive_key(AT_REST_CONTEXT, &self.bytes)
+        blake3::derive_key(AT_REST_KEY_DERIVATION_CONTEXT, &self.bytes)
     }
 
     /// Derives the key that authenticates the lines of the audit log.
     #[must_use]
     pub fn audit_key(&self) -> [u8; 32] {
-        blake3::derive_key(AUDIT_CONTEXT, &self.bytes)
+        blake3::derive_key(AUDIT_KEY_DERIVATION_CONTEXT, &self.bytes)
     }
 
     /// Derives the secret from which the signing keys of access tokens are generated.
     #[must_use]
     pub fn token_secret(&self) -> [u8; 32] {
-        blake3::derive_key(TOKEN_CONTEXT, &self.bytes)
+        blake3::derive_key(TOKEN_SECRET_DERIVATION_CONTEXT, &self.bytes)
     }
 
     /// Derives a fingerprint that identifies this key without revealing it.
     #[must_use]
     pub fn fingerprint(&self) -> KeyFingerprint {
         let material = if sojourn_model::injected_bug!(KeysLookAlike) { [0; 32] } else { self.bytes };
-        KeyFingerprint::from_hash(&blake3::derive_key(FINGERPRINT_CONTEXT, &material))
+        KeyFingerprint::from_hash(&blake3::derive_key(FINGERPRINT_DERIVATION_CONTEXT, &material))
     }
 }
 

@@ -13,7 +13,7 @@ pub use fingerprint::KeyFingerprint;
 pub use id_keys::IdKeys;
 pub use identity::{IdentityError, PeerIdentity};
 pub use keys::ClusterKey;
-pub use password::{PasswordFile, Passwords, extract_password};
+pub use password::{PasswordFile, PasswordStore, extract_password};
 pub use tls::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, TlsError, TlsFiles};
 
 // Former names of the items above.

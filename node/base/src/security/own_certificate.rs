@@ -21,8 +21,8 @@ pub(super) fn expires_at_ms(leaf: &[u8]) -> u64 {
 
 /// Verifies the node's certificate as peers would, both as a server at `host` and as a client. Returns a
 /// message for each problem.
-pub(super) fn find_problems(material: &TlsMaterial, host: &str, now: UnixTime) -> Vec<String> {
-    let Some((leaf, intermediates)) = material.chain.split_first() else { return Vec::new() };
+pub(super) fn find_certificate_problems(material: &TlsMaterial, host: &str, now: UnixTime) -> Vec<String> {
+    let Some((leaf, intermediates)) = material.certificate_chain.split_first() else { return Vec::new() };
     let results = [
         verify_as_server(material, leaf, intermediates, host, now),
         verify_as_client(material, leaf, intermediates, now),
@@ -40,8 +40,11 @@ fn verify_as_server(
     host: &str,
     now: UnixTime,
 ) -> Result<(), String> {
-    let verifier =
-        WebPkiServerVerifier::builder_with_provider(material.trust.roots.clone(), crypto_provider()).build();
+    let verifier = WebPkiServerVerifier::builder_with_provider(
+        material.trust_store.root_certificates.clone(),
+        crypto_provider(),
+    )
+    .build();
     let verifier = verifier.map_err(|error| error.to_string())?;
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| format!("node.advertise: {host:?} is not a valid host name or IP address"))?;
@@ -55,9 +58,11 @@ fn verify_as_client(
     intermediates: &[CertificateDer<'_>],
     now: UnixTime,
 ) -> Result<(), String> {
-    let verifier =
-        WebPkiClientVerifier::builder_with_provider(Arc::clone(&material.trust.roots), crypto_provider())
-            .build();
+    let verifier = WebPkiClientVerifier::builder_with_provider(
+        Arc::clone(&material.trust_store.root_certificates),
+        crypto_provider(),
+    )
+    .build();
     let verifier = verifier.map_err(|error| error.to_string())?;
     let verified = verifier.verify_client_cert(leaf, intermediates, now);
     verified.map(drop).map_err(|error| explain_certificate_error(&error, "clientAuth", ""))

@@ -17,7 +17,7 @@ pub struct PasswordFile {
     pub path: PathBuf,
     /// The name of the configuration setting that specifies the file, such as `redis.password_file`. Error
     /// messages quote it.
-    pub setting: String,
+    pub setting_name: String,
 }
 
 impl PasswordFile {
@@ -26,8 +26,8 @@ impl PasswordFile {
     ///
     /// # Errors
     /// Fails if the file is unreadable or the password is too short. The message never contains the password.
-    pub fn read(&self) -> Result<(blake3::Hash, Option<String>), String> {
-        let file = format!("{} ({})", text::display_path(&self.path), self.setting);
+    pub fn read_password_hash(&self) -> Result<(blake3::Hash, Option<String>), String> {
+        let file = format!("{} ({})", text::display_path(&self.path), self.setting_name);
         let text = text::read(&self.path).map_err(|error| format!("cannot read {file}: {error}"))?;
         let password = extract_password(&text);
         if password.chars().count() < PASSWORD_CHARACTERS_MIN {
@@ -55,7 +55,7 @@ pub fn extract_password(text: &str) -> &str {
 }
 
 /// The passwords that one of the node's ports accepts, by user name. Only their hashes are kept in memory.
-pub struct Passwords(BTreeMap<String, (PasswordFile, Mutex<PasswordState>)>);
+pub struct PasswordStore(BTreeMap<String, (PasswordFile, Mutex<PasswordState>)>);
 
 #[derive(Default)]
 struct PasswordState {
@@ -63,15 +63,15 @@ struct PasswordState {
     hash: Option<blake3::Hash>,
     /// A token that is canceled when the password changes, which logs out the clients that used the old
     /// password.
-    password_changed: CancellationToken,
+    password_change_token: CancellationToken,
     /// The error from the most recent attempt to read the password file, or `None` if it succeeded.
-    last_error: Option<String>,
+    last_read_error: Option<String>,
 }
 
-impl Passwords {
+impl PasswordStore {
     /// Reads all password files. Call [`Self::load_error`] afterward to check whether any file was unusable.
     #[must_use]
-    pub fn read(files: BTreeMap<String, PasswordFile>) -> Self {
+    pub fn from_files(files: BTreeMap<String, PasswordFile>) -> Self {
         let passwords =
             Self(files.into_iter().map(|(user, file)| (user, (file, Mutex::default()))).collect());
         passwords.reload();
@@ -81,8 +81,8 @@ impl Passwords {
     /// Reads all password files again. If a file is unusable, its previous password stays valid.
     pub fn reload(&self) {
         for (file, current) in self.0.values() {
-            let result = file.read();
-            current.lock().update(&file.setting, result);
+            let result = file.read_password_hash();
+            current.lock().apply_read_result(&file.setting_name, result);
         }
     }
 
@@ -91,7 +91,7 @@ impl Passwords {
     #[must_use]
     pub fn load_error(&self) -> Option<String> {
         let mut passwords = self.0.values().map(|(_, current)| current.lock());
-        passwords.find(|current| current.hash.is_none())?.last_error.clone()
+        passwords.find(|current| current.hash.is_none())?.last_read_error.clone()
     }
 
     /// Returns whether no password is configured.
@@ -113,20 +113,20 @@ impl Passwords {
         let presented_hash = blake3::hash(password);
         let current = self.0.get(user)?.1.lock();
         // `blake3::Hash` compares in constant time, which prevents timing attacks.
-        (current.hash == Some(presented_hash)).then(|| current.password_changed.child_token())
+        (current.hash == Some(presented_hash)).then(|| current.password_change_token.child_token())
     }
 }
 
 impl PasswordState {
-    fn update(&mut self, setting: &str, result: Result<(blake3::Hash, Option<String>), String>) {
-        let previous_error = std::mem::replace(&mut self.last_error, result.as_ref().err().cloned());
+    fn apply_read_result(&mut self, setting: &str, result: Result<(blake3::Hash, Option<String>), String>) {
+        let previous_error = std::mem::replace(&mut self.last_read_error, result.as_ref().err().cloned());
         match result {
             Ok((hash, warning)) if self.hash != Some(hash) => {
                 if let Some(warning) = warning {
                     crate::warn!("{warning}");
                 }
                 if self.hash.replace(hash).is_some() {
-                    std::mem::take(&mut self.password_changed).cancel();
+                    std::mem::take(&mut self.password_change_token).cancel();
                     crate::info!(
                         setting,
                         "reloaded a password; logins that used the old password have been ended"
@@ -134,7 +134,7 @@ impl PasswordState {
                 }
             }
             // Log only a new error, so that repeated reloads of the same broken file do not flood the log.
-            Err(error) if self.hash.is_some() && previous_error != self.last_error => {
+            Err(error) if self.hash.is_some() && previous_error != self.last_read_error => {
                 crate::error!(error, "cannot reload a password; the old one remains valid");
             }
             _ => {}
@@ -155,11 +155,11 @@ mod tests {
     #[test]
     fn strips_trailing_newline_and_warns_about_other_whitespace() {
         let dir = tempfile::tempdir().unwrap();
-        let file = PasswordFile { path: dir.path().join("password"), setting: "a.setting".to_owned() };
-        assert!(file.read().unwrap_err().contains("a.setting"));
+        let file = PasswordFile { path: dir.path().join("password"), setting_name: "a.setting".to_owned() };
+        assert!(file.read_password_hash().unwrap_err().contains("a.setting"));
         let read = |saved: &str| {
             std::fs::write(&file.path, saved).unwrap();
-            file.read()
+            file.read_password_hash()
         };
         for saved in ["correct horse\n", "correct horse\r\n", "\u{feff}correct horse", "correct horse"] {
             assert_eq!(read(saved), Ok((blake3::hash(b"correct horse"), None)));
@@ -179,8 +179,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("password");
         std::fs::write(&path, "correct horse").unwrap();
-        let passwords = Passwords::read(
-            [("ada".into(), PasswordFile { path: path.clone(), setting: String::new() })].into(),
+        let passwords = PasswordStore::from_files(
+            [("ada".into(), PasswordFile { path: path.clone(), setting_name: String::new() })].into(),
         );
         let login = passwords.verify("ada", b"correct horse").unwrap();
         for (saved, is_replaced) in [("correct horse\n", false), ("", false), ("battery staple", true)] {

@@ -55,11 +55,11 @@ pub struct NodeTls {
 /// together.
 #[derive(Clone)]
 struct TlsConfigs {
-    server: Arc<ServerConfig>,
-    client: Arc<ClientConfig>,
+    server_config: Arc<ServerConfig>,
+    client_config: Arc<ClientConfig>,
     /// The server configuration that does not request a client certificate.
     server_without_client_auth: Arc<ServerConfig>,
-    material: Arc<TlsMaterial>,
+    tls_material: Arc<TlsMaterial>,
 }
 
 /// An error from loading a node's TLS configuration.
@@ -121,22 +121,28 @@ impl NodeTls {
         own_identity: &PeerIdentity,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, TlsError> {
-        let chain = read_pem("the certificate", &files.cert_file, pem::certificates)?;
-        let key = read_pem("the private key", &files.key_file, pem::private_key)?;
-        let certified = pem::certified_key(&chain, &key).map_err(|reason| TlsError::InvalidKeyPair {
-            cert_path: files.cert_file.display().to_string(),
-            key_path: files.key_file.display().to_string(),
-            reason,
+        let certificate_chain = read_pem_file("the certificate", &files.cert_file, pem::parse_certificates)?;
+        let key = read_pem_file("the private key", &files.key_file, pem::parse_private_key)?;
+        let certified = pem::build_certified_key(&certificate_chain, &key).map_err(|reason| {
+            TlsError::InvalidKeyPair {
+                cert_path: files.cert_file.display().to_string(),
+                key_path: files.key_file.display().to_string(),
+                reason,
+            }
         })?;
-        check_own_identity(&files.cert_file, &chain, cluster_id, own_identity)?;
-        let trust = Arc::new(load_trust(files, &chain)?);
-        let material =
-            Arc::new(TlsMaterial { trust, chain, certified_key: Arc::new(certified.into()), clock });
+        check_local_certificate_identity(&files.cert_file, &certificate_chain, cluster_id, own_identity)?;
+        let trust_store = Arc::new(load_trust_store(files, &certificate_chain)?);
+        let tls_material = Arc::new(TlsMaterial {
+            trust_store,
+            certificate_chain,
+            certified_key: Arc::new(certified.into()),
+            clock,
+        });
         let loaded = TlsConfigs {
-            server: Arc::new(material.build_server_config()?),
-            client: Arc::new(material.build_client_config()?),
-            server_without_client_auth: Arc::new(material.build_server_config_without_client_auth()?),
-            material,
+            server_config: Arc::new(tls_material.build_server_config()?),
+            client_config: Arc::new(tls_material.build_client_config()?),
+            server_without_client_auth: Arc::new(tls_material.build_server_config_without_client_auth()?),
+            tls_material,
         };
         let configs = Arc::new(watch::Sender::new(loaded));
         Ok(Self { configs, cluster_id: Arc::from(cluster_id) })
@@ -144,8 +150,8 @@ impl NodeTls {
 
     /// Returns the server configuration, which requires a client certificate.
     #[must_use]
-    pub fn server(&self) -> Arc<ServerConfig> {
-        self.configs.borrow().server.clone()
+    pub fn server_config(&self) -> Arc<ServerConfig> {
+        self.configs.borrow().server_config.clone()
     }
 
     /// Returns a server configuration that does not request a client certificate, for clients that log in
@@ -157,8 +163,8 @@ impl NodeTls {
 
     /// Returns the client configuration for connecting to other nodes.
     #[must_use]
-    pub fn client(&self) -> Arc<ClientConfig> {
-        self.configs.borrow().client.clone()
+    pub fn client_config(&self) -> Arc<ClientConfig> {
+        self.configs.borrow().client_config.clone()
     }
 
     /// Switches to the reloaded certificates in `renewed` for new connections. Existing connections stay
@@ -179,9 +185,9 @@ impl NodeTls {
         let mut reloads = current.subscribe();
         // Always verify at the time of the handshake, so that a certificate's expiry does not close an open
         // connection.
-        let handshake_time = reloads.borrow().material.now();
+        let handshake_time = reloads.borrow().tls_material.now();
         let is_trusted = move |reloads: &mut watch::Receiver<TlsConfigs>| {
-            let trust = reloads.borrow_and_update().material.trust.clone();
+            let trust = reloads.borrow_and_update().tls_material.trust_store.clone();
             trust.is_trusted(&chain, handshake_time)
         };
         is_trusted(&mut reloads).then(|| -> BoxFuture<'static, ()> {
@@ -197,13 +203,18 @@ impl NodeTls {
     /// Returns the expiry time of the node's certificate, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn expires_at_ms(&self) -> u64 {
-        self.configs.borrow().material.chain.first().map_or(0, |leaf| own_certificate::expires_at_ms(leaf))
+        self.configs
+            .borrow()
+            .tls_material
+            .certificate_chain
+            .first()
+            .map_or(0, |leaf| own_certificate::expires_at_ms(leaf))
     }
 
     /// Returns the number of whole days until the node's certificate expires.
     #[must_use]
-    pub fn days_left(&self) -> u64 {
-        let now_ms = self.configs.borrow().material.clock.wall_ms();
+    pub fn days_until_certificate_expiry(&self) -> u64 {
+        let now_ms = self.configs.borrow().tls_material.clock.wall_ms();
         self.expires_at_ms().saturating_sub(now_ms) / DAY_MS
     }
 
@@ -211,28 +222,32 @@ impl NodeTls {
     /// `host` is the name or IP address at which peers reach this node.
     #[must_use]
     pub fn certificate_problems(&self, host: &str) -> Vec<String> {
-        let parts = self.configs.borrow().material.clone();
-        own_certificate::find_problems(&parts, host, parts.now())
+        let parts = self.configs.borrow().tls_material.clone();
+        own_certificate::find_certificate_problems(&parts, host, parts.now())
     }
 }
 
 /// The parsed contents of the TLS files, and the clock for validating certificates.
 pub(super) struct TlsMaterial {
-    pub(super) trust: Arc<TrustStore>,
-    pub(super) chain: Vec<CertificateDer<'static>>,
+    pub(super) trust_store: Arc<TrustStore>,
+    pub(super) certificate_chain: Vec<CertificateDer<'static>>,
     certified_key: Arc<SingleCertAndKey>,
     clock: Arc<dyn Clock>,
 }
 
 impl TlsMaterial {
     fn build_server_config(&self) -> Result<ServerConfig, TlsError> {
-        let standard =
-            WebPkiClientVerifier::builder_with_provider(self.trust.roots.clone(), crypto_provider());
-        let verifier =
-            CrlClientVerifier { inner: standard.build().map_err(unusable_error)?, trust: self.trust.clone() };
+        let standard = WebPkiClientVerifier::builder_with_provider(
+            self.trust_store.root_certificates.clone(),
+            crypto_provider(),
+        );
+        let verifier = CrlClientVerifier {
+            standard_verifier: standard.build().map_err(unusable_files_error)?,
+            trust_store: self.trust_store.clone(),
+        };
         let mut config = ServerConfig::builder_with_details(crypto_provider(), self.time_provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(unusable_error)?
+            .map_err(unusable_files_error)?
             .with_client_cert_verifier(Arc::new(verifier))
             .with_cert_resolver(self.certified_key.clone());
         config.alpn_protocols = vec![b"h2".to_vec()];
@@ -243,7 +258,7 @@ impl TlsMaterial {
     /// clients that log in with a password do not support TLS 1.3 yet.
     fn build_server_config_without_client_auth(&self) -> Result<ServerConfig, TlsError> {
         let builder = ServerConfig::builder_with_details(crypto_provider(), self.time_provider());
-        let builder = builder.with_safe_default_protocol_versions().map_err(unusable_error)?;
+        let builder = builder.with_safe_default_protocol_versions().map_err(unusable_files_error)?;
         Ok(builder.with_no_client_auth().with_cert_resolver(self.certified_key.clone()))
     }
 
@@ -252,8 +267,8 @@ impl TlsMaterial {
     fn build_client_config(&self) -> Result<ClientConfig, TlsError> {
         let mut config = ClientConfig::builder_with_details(crypto_provider(), self.time_provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(unusable_error)?
-            .with_root_certificates(self.trust.roots.clone())
+            .map_err(unusable_files_error)?
+            .with_root_certificates(self.trust_store.root_certificates.clone())
             .with_client_cert_resolver(self.certified_key.clone());
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
@@ -287,7 +302,7 @@ pub(super) fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-fn check_own_identity(
+fn check_local_certificate_identity(
     path: &Path,
     chain: &[CertificateDer<'_>],
     cluster_id: &str,
@@ -304,19 +319,21 @@ fn check_own_identity(
     }
 }
 
-fn load_trust(files: &TlsFiles, own_chain: &[CertificateDer<'static>]) -> Result<TrustStore, TlsError> {
+fn load_trust_store(files: &TlsFiles, own_chain: &[CertificateDer<'static>]) -> Result<TrustStore, TlsError> {
     const CA_FILE_DESCRIPTION: &str = "the CA certificate";
     const CRL_FILE_DESCRIPTION: &str = "the certificate revocation list";
 
-    let mut ca_certificates = read_pem(CA_FILE_DESCRIPTION, &files.ca_file, pem::certificates)?;
+    let mut ca_certificates = read_pem_file(CA_FILE_DESCRIPTION, &files.ca_file, pem::parse_certificates)?;
     let mut roots = RootCertStore::empty();
     for ca_certificate in &ca_certificates {
         roots
             .add(ca_certificate.clone())
             .map_err(|error| file_error(CA_FILE_DESCRIPTION, &files.ca_file, &error))?;
     }
-    let Some(crl_file) = &files.crl_file else { return TrustStore::new(roots, &[]).map_err(unusable_error) };
-    let crls = read_pem(CRL_FILE_DESCRIPTION, crl_file, pem::revocation_lists)?;
+    let Some(crl_file) = &files.crl_file else {
+        return TrustStore::new(roots, &[]).map_err(unusable_files_error);
+    };
+    let crls = read_pem_file(CRL_FILE_DESCRIPTION, crl_file, pem::parse_revocation_lists)?;
     // An intermediate CA in the node's own chain may also have signed a CRL.
     ca_certificates.extend_from_slice(own_chain);
     // This is only a warning, because the CRL may come from a retired CA, or from an intermediate CA that
@@ -331,7 +348,7 @@ fn load_trust(files: &TlsFiles, own_chain: &[CertificateDer<'static>]) -> Result
     TrustStore::new(roots, &crls).map_err(|error| file_error(CRL_FILE_DESCRIPTION, crl_file, &error))
 }
 
-fn read_pem<T>(
+fn read_pem_file<T>(
     what: &'static str,
     path: &Path,
     parse: fn(&str) -> Result<T, PemError>,
@@ -344,7 +361,7 @@ fn file_error(what: &'static str, path: &Path, detail: &dyn std::fmt::Display) -
     TlsError::File { what, path: text::display_path(path), detail: detail.to_string() }
 }
 
-fn unusable_error(error: impl std::fmt::Display) -> TlsError {
+fn unusable_files_error(error: impl std::fmt::Display) -> TlsError {
     TlsError::Unusable(error.to_string())
 }
 
@@ -363,5 +380,25 @@ impl NodeTls {
     #[doc(hidden)]
     pub fn problems(&self, host: &str) -> Vec<String> {
         self.certificate_problems(host)
+    }
+}
+
+impl NodeTls {
+    #[deprecated(note = "renamed to `server_config`")]
+    #[doc(hidden)]
+    pub fn server(&self) -> Arc<ServerConfig> {
+        self.server_config()
+    }
+
+    #[deprecated(note = "renamed to `client_config`")]
+    #[doc(hidden)]
+    pub fn client(&self) -> Arc<ClientConfig> {
+        self.client_config()
+    }
+
+    #[deprecated(note = "renamed to `days_until_certificate_expiry`")]
+    #[doc(hidden)]
+    pub fn days_left(&self) -> u64 {
+        self.days_until_certificate_expiry()
     }
 }

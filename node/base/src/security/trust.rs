@@ -21,7 +21,7 @@ use super::tls::crypto_provider;
 /// The cluster's trusted CAs and their certificate revocation lists (CRLs).
 #[derive(Debug)]
 pub(super) struct TrustStore {
-    pub(super) roots: Arc<RootCertStore>,
+    pub(super) root_certificates: Arc<RootCertStore>,
     crls: Vec<CertRevocationList<'static>>,
 }
 
@@ -39,7 +39,10 @@ impl TrustStore {
                 )
             })
         };
-        Ok(Self { roots: Arc::new(roots), crls: (1..).zip(lists).map(parse).collect::<Result<_, _>>()? })
+        Ok(Self {
+            root_certificates: Arc::new(roots),
+            crls: (1..).zip(lists).map(parse).collect::<Result<_, _>>()?,
+        })
     }
 
     /// Returns whether `chain` leads to a trusted CA and is not revoked. Does not check the extended key
@@ -87,10 +90,10 @@ impl TrustStore {
         let leaf = EndEntityCert::try_from(leaf)?;
         leaf.verify_for_usage(
             algorithms,
-            &self.roots.roots,
+            &self.root_certificates.roots,
             intermediates,
             time,
-            AnyKeyUsage,
+            AcceptAnyKeyUsage,
             revocation,
             None,
         )
@@ -111,9 +114,9 @@ pub(super) fn is_signed_by_any(
 
 /// A validator that accepts any extended key usage in a certificate, because the TLS handshake already checks
 /// the usage.
-struct AnyKeyUsage;
+struct AcceptAnyKeyUsage;
 
-impl ExtendedKeyUsageValidator for AnyKeyUsage {
+impl ExtendedKeyUsageValidator for AcceptAnyKeyUsage {
     fn validate(&self, _: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
         Ok(())
     }
@@ -123,8 +126,8 @@ impl ExtendedKeyUsageValidator for AnyKeyUsage {
 /// `certificate_revoked` TLS alert.
 #[derive(Debug)]
 pub(super) struct CrlClientVerifier {
-    pub(super) inner: Arc<dyn ClientCertVerifier>,
-    pub(super) trust: Arc<TrustStore>,
+    pub(super) standard_verifier: Arc<dyn ClientCertVerifier>,
+    pub(super) trust_store: Arc<TrustStore>,
 }
 
 impl ClientCertVerifier for CrlClientVerifier {
@@ -134,15 +137,15 @@ impl ClientCertVerifier for CrlClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let verified = self.inner.verify_client_cert(leaf, intermediates, now)?;
-        if self.trust.is_revoked(leaf, intermediates, now) {
+        let verified = self.standard_verifier.verify_client_cert(leaf, intermediates, now)?;
+        if self.trust_store.is_revoked(leaf, intermediates, now) {
             return Err(CertificateError::Revoked.into());
         }
         Ok(verified)
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.inner.root_hint_subjects()
+        self.standard_verifier.root_hint_subjects()
     }
 
     fn verify_tls12_signature(
@@ -151,7 +154,7 @@ impl ClientCertVerifier for CrlClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.inner.verify_tls12_signature(message, certificate, signature)
+        self.standard_verifier.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -160,10 +163,10 @@ impl ClientCertVerifier for CrlClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.inner.verify_tls13_signature(message, certificate, signature)
+        self.standard_verifier.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
+        self.standard_verifier.supported_verify_schemes()
     }
 }

@@ -24,7 +24,7 @@ pub const UNREACHABLE_REGIONS_KEY: &str = "unasked_regions";
 
 /// The error metadata key that says until when the ID of an expired or revoked session cannot be reused, in
 /// milliseconds since the Unix epoch.
-pub const ID_TAKEN_UNTIL_MS_KEY: &str = "id_taken_until_ms";
+pub const ID_RESERVED_UNTIL_MS_KEY: &str = "id_taken_until_ms";
 
 /// The error metadata key for the reason that a session was revoked.
 pub const REVOKE_REASON_KEY: &str = "revoke_reason";

@@ -6,8 +6,8 @@ use sojourn_model::step::StepError;
 use super::{Failure, Reason, SESSION_ROTATED_MESSAGE};
 
 impl From<StepError> for Failure {
-    fn from(refused: StepError) -> Self {
-        match refused {
+    fn from(error: StepError) -> Self {
+        match error {
             StepError::NotFound | StepError::Expired => Self::not_found(),
             StepError::Revoked => Self::new(Reason::SessionRevoked, "the session was revoked"),
             StepError::Rotated => Self::new(Reason::SessionRotated, SESSION_ROTATED_MESSAGE),

@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::LatencyHistograms;
-use super::redis::{DiscardRule, RedisCounters};
+use super::redis::{RedisCounters, WriteDiscardReason};
 
 /// The node's request counters since startup. Each item in a batch counts as one request.
 #[derive(Debug, Default)]
 pub struct Counters {
-    reads: AtomicU64,
-    writes: AtomicU64,
-    replays: AtomicU64,
+    read_count: AtomicU64,
+    write_count: AtomicU64,
+    replayed_id_count: AtomicU64,
     redis: RedisCounters,
-    exported_records: AtomicU64,
-    imported_records: AtomicU64,
+    exported_record_count: AtomicU64,
+    imported_record_count: AtomicU64,
     latencies: LatencyHistograms,
     /// The number of failed requests for each error reason. The map stays small, because there are few
     /// reasons.
@@ -26,7 +26,7 @@ pub struct Counters {
 impl Counters {
     /// Returns the request latency histograms.
     #[must_use]
-    pub fn durations(&self) -> &LatencyHistograms {
+    pub fn latencies(&self) -> &LatencyHistograms {
         &self.latencies
     }
 
@@ -50,7 +50,7 @@ impl Counters {
 
     /// Adds `count` to the number of reads served.
     pub fn add_reads(&self, count: u64) {
-        self.reads.fetch_add(count, Ordering::Relaxed);
+        self.read_count.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Adds one to the number of writes served.
@@ -60,18 +60,18 @@ impl Counters {
 
     /// Adds `count` to the number of writes served.
     pub fn add_writes(&self, count: u64) {
-        self.writes.fetch_add(count, Ordering::Relaxed);
+        self.write_count.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Counts a request that used a session ID that a rotation had invalidated (a replay).
     pub fn add_replay(&self) {
-        self.replays.fetch_add(1, Ordering::Relaxed);
+        self.replayed_id_count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the number of requests that used a session ID that a rotation had invalidated.
     #[must_use]
     pub fn replays(&self) -> u64 {
-        self.replays.load(Ordering::Relaxed)
+        self.replayed_id_count.load(Ordering::Relaxed)
     }
 
     /// Returns the counters of the port that serves Redis clients.
@@ -84,41 +84,41 @@ impl Counters {
     /// resurrected a deleted session.
     #[must_use]
     pub fn discarded_stale_writes(&self) -> u64 {
-        DiscardRule::ALL.into_iter().map(|rule| self.redis.discarded(rule)).sum()
+        WriteDiscardReason::ALL.into_iter().map(|rule| self.redis.discarded_write_count(rule)).sum()
     }
 
     /// Adds `count` to the number of exported records.
     pub fn add_exported(&self, count: u64) {
-        self.exported_records.fetch_add(count, Ordering::Relaxed);
+        self.exported_record_count.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Adds `count` to the number of records that imports have created or changed.
     pub fn add_imported(&self, count: u64) {
-        self.imported_records.fetch_add(count, Ordering::Relaxed);
+        self.imported_record_count.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Returns the number of records exported since startup.
     #[must_use]
     pub fn exported(&self) -> u64 {
-        self.exported_records.load(Ordering::Relaxed)
+        self.exported_record_count.load(Ordering::Relaxed)
     }
 
     /// Returns the number of records that imports have created or changed since startup.
     #[must_use]
     pub fn imported(&self) -> u64 {
-        self.imported_records.load(Ordering::Relaxed)
+        self.imported_record_count.load(Ordering::Relaxed)
     }
 
     /// Returns the number of reads served since startup.
     #[must_use]
     pub fn reads(&self) -> u64 {
-        self.reads.load(Ordering::Relaxed)
+        self.read_count.load(Ordering::Relaxed)
     }
 
     /// Returns the number of writes served since startup.
     #[must_use]
     pub fn writes(&self) -> u64 {
-        self.writes.load(Ordering::Relaxed)
+        self.write_count.load(Ordering::Relaxed)
     }
 }
 
@@ -127,5 +127,13 @@ impl Counters {
     #[doc(hidden)]
     pub fn late_writes(&self) -> u64 {
         self.discarded_stale_writes()
+    }
+}
+
+impl Counters {
+    #[deprecated(note = "renamed to `latencies`")]
+    #[doc(hidden)]
+    pub fn durations(&self) -> &LatencyHistograms {
+        self.latencies()
     }
 }

@@ -14,10 +14,10 @@ use tracing_subscriber::layer::Context;
 use crate::env::Clock;
 
 /// The maximum number of log events that are kept in memory.
-const EVENTS_MAX: usize = 200;
+const BUFFERED_EVENTS_MAX: usize = 200;
 
 /// The maximum length of an event's text, in characters. Longer text is truncated.
-const TEXT_CHARACTERS_MAX: usize = 1_000;
+const EVENT_TEXT_CHARACTERS_MAX: usize = 1_000;
 
 /// One recorded log event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -46,16 +46,16 @@ impl LogEvents {
 
     /// Returns the buffered events whose sequence number is greater than `number`, oldest first.
     #[must_use]
-    pub fn after(&self, number: u64) -> Vec<LogEvent> {
+    pub fn events_after(&self, number: u64) -> Vec<LogEvent> {
         self.buffer.lock().1.iter().filter(|event| event.number > number).cloned().collect()
     }
 
-    fn add(&self, level: &'static str, text: String) {
+    fn push_event(&self, level: &'static str, text: String) {
         let at_ms = self.clock.wall_ms();
         let mut guard = self.buffer.lock();
         let (last_number, events) = &mut *guard;
         *last_number += 1;
-        if events.len() == EVENTS_MAX {
+        if events.len() == BUFFERED_EVENTS_MAX {
             events.pop_front();
         }
         events.push_back(LogEvent { number: *last_number, at_ms, level, text });
@@ -66,7 +66,7 @@ impl LogEvents {
 #[derive(Default)]
 struct EventFormatter {
     message: String,
-    fields: String,
+    formatted_fields: String,
 }
 
 impl Visit for EventFormatter {
@@ -74,7 +74,7 @@ impl Visit for EventFormatter {
         // Writing to a string cannot fail.
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
-            name => write!(self.fields, " {name}={value:?}"),
+            name => write!(self.formatted_fields, " {name}={value:?}"),
         };
     }
 
@@ -84,13 +84,21 @@ impl Visit for EventFormatter {
 }
 
 /// A `tracing` layer that copies log events into the in-memory buffer.
-pub(super) struct RecordingLayer(pub(super) Arc<LogEvents>);
+pub(super) struct LogBufferLayer(pub(super) Arc<LogEvents>);
 
-impl<S: Subscriber> Layer<S> for RecordingLayer {
+impl<S: Subscriber> Layer<S> for LogBufferLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut line = EventFormatter::default();
         event.record(&mut line);
-        let text = (line.message + &line.fields).chars().take(TEXT_CHARACTERS_MAX).collect();
-        self.0.add(event.metadata().level().as_str(), text);
+        let text = (line.message + &line.formatted_fields).chars().take(EVENT_TEXT_CHARACTERS_MAX).collect();
+        self.0.push_event(event.metadata().level().as_str(), text);
+    }
+}
+
+impl LogEvents {
+    #[deprecated(note = "renamed to `events_after`")]
+    #[doc(hidden)]
+    pub fn after(&self, number: u64) -> Vec<LogEvent> {
+        self.events_after(number)
     }
 }

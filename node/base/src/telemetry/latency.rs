@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// The inclusive upper bounds of the latency histogram's buckets, in microseconds. They cover everything from
 /// an in-memory read to a request that timed out.
-pub const BOUNDS_US: [u64; 15] = [
+pub const LATENCY_BUCKET_BOUNDS_US: [u64; 15] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     5_000_000,
 ];
@@ -47,7 +47,7 @@ impl Method {
 /// A latency histogram. Its last bucket has no upper bound.
 #[derive(Debug, Default)]
 struct Histogram {
-    bucket_counts: [AtomicU64; BOUNDS_US.len() + 1],
+    bucket_counts: [AtomicU64; LATENCY_BUCKET_BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
 }
 
@@ -59,7 +59,7 @@ pub struct HistogramSnapshot {
     /// `true` if this histogram counts successful requests, and `false` if it counts failed requests.
     pub succeeded: bool,
     /// The number of requests in each bucket. The counts are not cumulative.
-    pub counts: [u64; BOUNDS_US.len() + 1],
+    pub counts: [u64; LATENCY_BUCKET_BOUNDS_US.len() + 1],
     /// The total latency of all counted requests, in microseconds.
     pub sum_us: u64,
 }
@@ -69,7 +69,7 @@ pub struct HistogramSnapshot {
 #[derive(Debug, Default)]
 pub struct LatencyHistograms {
     /// Two histograms for each method: index 0 for failed requests, and index 1 for successful requests.
-    by_method: [[Histogram; 2]; METHOD_LABELS.len()],
+    histograms_by_method: [[Histogram; 2]; METHOD_LABELS.len()],
 }
 
 impl LatencyHistograms {
@@ -81,8 +81,8 @@ impl LatencyHistograms {
     /// Records `request_count` requests that each took `latency`.
     pub fn add_many(&self, method: Method, succeeded: bool, latency: Duration, request_count: u32) {
         let to_micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-        let histogram = &self.by_method[method as usize][usize::from(succeeded)];
-        let bucket = BOUNDS_US.partition_point(|bound| *bound < to_micros(latency));
+        let histogram = &self.histograms_by_method[method as usize][usize::from(succeeded)];
+        let bucket = LATENCY_BUCKET_BOUNDS_US.partition_point(|bound| *bound < to_micros(latency));
         histogram.bucket_counts[bucket].fetch_add(request_count.into(), Ordering::Relaxed);
         histogram.sum_us.fetch_add(to_micros(latency.saturating_mul(request_count)), Ordering::Relaxed);
     }
@@ -90,7 +90,7 @@ impl LatencyHistograms {
     /// Returns the number of successful requests for `method`.
     #[must_use]
     pub fn successes(&self, method: Method) -> u64 {
-        let [_, succeeded] = &self.by_method[method as usize];
+        let [_, succeeded] = &self.histograms_by_method[method as usize];
         succeeded.bucket_counts.iter().map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
@@ -99,7 +99,9 @@ impl LatencyHistograms {
     pub fn snapshots(&self) -> Vec<HistogramSnapshot> {
         let mut observed = Vec::new();
         for (method, name) in METHOD_LABELS {
-            for (succeeded, histogram) in [false, true].into_iter().zip(&self.by_method[method as usize]) {
+            for (succeeded, histogram) in
+                [false, true].into_iter().zip(&self.histograms_by_method[method as usize])
+            {
                 let counts =
                     std::array::from_fn(|index| histogram.bucket_counts[index].load(Ordering::Relaxed));
                 let sum_us = histogram.sum_us.load(Ordering::Relaxed);
@@ -128,6 +130,10 @@ impl LatencyHistograms {
     }
 }
 
+#[deprecated(note = "renamed to `LATENCY_BUCKET_BOUNDS_US`")]
+#[doc(hidden)]
+pub const BOUNDS_US: [u64; 15] = LATENCY_BUCKET_BOUNDS_US;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -142,6 +148,6 @@ mod tests {
         let [failed, succeeded] = &durations.snapshots()[..] else { panic!("two have counted") };
         assert_eq!((failed.counts[0], failed.succeeded), (1, false));
         assert_eq!((succeeded.counts[0], succeeded.counts[1]), (1, 1));
-        assert_eq!((succeeded.counts[BOUNDS_US.len()], succeeded.sum_us), (1, 6_000_101));
+        assert_eq!((succeeded.counts[LATENCY_BUCKET_BOUNDS_US.len()], succeeded.sum_us), (1, 6_000_101));
     }
 }

@@ -12,7 +12,7 @@ use tracing_subscriber::reload::{self, Handle};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
-use super::events::{LogEvents, RecordingLayer};
+use super::events::{LogBufferLayer, LogEvents};
 use super::{LogFormat, TelemetryConfig, traces};
 use crate::env::Clock;
 
@@ -55,12 +55,12 @@ impl Logs {
         let provider = is_traced.then(|| traces::build_tracer_provider(config, node)).transpose()?;
         let tracing = provider.as_ref().map(|provider| {
             let span_targets = Targets::new().with_target(traces::SPAN_TARGET, LevelFilter::INFO);
-            let layer = tracing_opentelemetry::layer().with_tracer(traces::tracer(provider));
+            let layer = tracing_opentelemetry::layer().with_tracer(traces::build_tracer(provider));
             layer.with_location(false).with_threads(false).with_target(false).with_filter(span_targets)
         });
         let _already_logging = tracing_subscriber::registry()
             .with(lines.with_filter(filter))
-            .with(RecordingLayer(events.clone()).with_filter(recorded_targets))
+            .with(LogBufferLayer(events.clone()).with_filter(recorded_targets))
             .with(tracing)
             .try_init();
         let configured_filter = config.log_filter.clone();
@@ -103,7 +103,7 @@ impl Logs {
     ///
     /// This call blocks, so make it from a thread outside the tokio runtime. The runtime must still be
     /// running, because it sends the spans.
-    pub fn finish(&self) {
+    pub fn shut_down_tracing(&self) {
         if let Some(Err(error)) = self.tracer_provider.as_ref().map(SdkTracerProvider::shutdown) {
             crate::warn!(%error, "cannot flush the remaining traces");
         }
@@ -115,6 +115,14 @@ fn parse_filter(filter: &str) -> Result<EnvFilter, Box<dyn std::error::Error + S
     Ok(EnvFilter::try_new(filter)?.add_directive(format!("{}=off", traces::SPAN_TARGET).parse()?))
 }
 
+impl Logs {
+    #[deprecated(note = "renamed to `shut_down_tracing`")]
+    #[doc(hidden)]
+    pub fn finish(&self) {
+        self.shut_down_tracing()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -123,14 +131,14 @@ mod tests {
     #[test]
     fn reloads_filter_at_runtime_and_rejects_malformed_filter() {
         let logs = Logs::start(&TelemetryConfig::default(), "eu-1", Arc::new(SystemClock::new())).unwrap();
-        let count = || logs.events().after(0).len();
+        let count = || logs.events().events_after(0).len();
         assert_eq!(logs.set_filter("warn,sojourn_node=debug").unwrap(), "warn,sojourn_node=debug");
         logs.set_filter("sojourn_node=loudly").unwrap_err();
         assert_eq!(logs.filter(), "warn,sojourn_node=debug");
         crate::info!(peer = "us-1", "a line\nof two");
-        let last = logs.events().after(0).pop().unwrap();
+        let last = logs.events().events_after(0).pop().unwrap();
         assert_eq!((last.level, last.text.as_str()), ("INFO", "a line\nof two peer=us-1"));
-        assert!(logs.events().after(last.number).is_empty() && count() > 0);
+        assert!(logs.events().events_after(last.number).is_empty() && count() > 0);
         assert_eq!(logs.set_filter("").unwrap(), "info,openraft=off");
     }
 }

@@ -6,7 +6,7 @@
 
 /// The log target prefix for each crate that `sojourn_node` re-exports as one module. All other crates use
 /// the prefix `sojourn_node`.
-const CRATE_PATHS: [(&str, &str); 5] = [
+const LOG_TARGET_PREFIX_BY_CRATE: [(&str, &str); 5] = [
     ("sojourn_config", "sojourn_node::config"),
     ("sojourn_grpc", "sojourn_node::api"),
     ("sojourn_membership", "sojourn_node::membership"),
@@ -35,9 +35,9 @@ impl LogTarget {
         let (crate_name, modules) = path.split_at(name_len);
         let mut prefix = "sojourn_node";
         let mut index = 0;
-        while index < CRATE_PATHS.len() {
-            if crate_name.eq_ignore_ascii_case(CRATE_PATHS[index].0.as_bytes()) {
-                prefix = CRATE_PATHS[index].1;
+        while index < LOG_TARGET_PREFIX_BY_CRATE.len() {
+            if crate_name.eq_ignore_ascii_case(LOG_TARGET_PREFIX_BY_CRATE[index].0.as_bytes()) {
+                prefix = LOG_TARGET_PREFIX_BY_CRATE[index].1;
             }
             index += 1;
         }

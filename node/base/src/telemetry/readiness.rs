@@ -8,27 +8,27 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub struct Readiness {
     // Every request reads the atomic, which is cheap. The watch channel is for tasks that wait for a change.
-    ready: AtomicBool,
+    is_ready: AtomicBool,
     change_sender: watch::Sender<bool>,
 }
 
 impl Default for Readiness {
     fn default() -> Self {
-        Self { ready: AtomicBool::new(false), change_sender: watch::Sender::new(false) }
+        Self { is_ready: AtomicBool::new(false), change_sender: watch::Sender::new(false) }
     }
 }
 
 impl Readiness {
     /// Sets the readiness, and notifies watchers if it has changed.
     pub fn set(&self, ready: bool) {
-        self.ready.store(ready, Ordering::Relaxed);
+        self.is_ready.store(ready, Ordering::Relaxed);
         self.change_sender.send_if_modified(|last| std::mem::replace(last, ready) != ready);
     }
 
     /// Returns whether the node is ready to serve requests.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.ready.load(Ordering::Relaxed)
+        self.is_ready.load(Ordering::Relaxed)
     }
 
     /// Returns a receiver that is notified whenever the readiness changes.

@@ -8,41 +8,41 @@ use parking_lot::Mutex;
 /// The reason that a Redis write was acknowledged but not stored. In each case, storing it would have
 /// resurrected a deleted session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiscardRule {
+pub enum WriteDiscardReason {
     /// The key was deleted and may never be written again (logout rule `never`), because its session library
     /// never reuses an ID.
-    Never,
+    KeyNeverReused,
     /// The connection had read the key, and another client has deleted it since (logout rule
     /// `if_seen_absent`).
-    IfSeenAbsent,
+    DeletedSinceRead,
     /// A delete from another region arrived while a transaction on keys of several nodes was being committed.
-    Superseded,
+    DeletedDuringCommit,
 }
 
-impl DiscardRule {
+impl WriteDiscardReason {
     /// All reasons for discarding a write, in declaration order.
-    pub const ALL: [Self; 3] = [Self::Never, Self::IfSeenAbsent, Self::Superseded];
+    pub const ALL: [Self; 3] = [Self::KeyNeverReused, Self::DeletedSinceRead, Self::DeletedDuringCommit];
 
     /// Returns the reason's label in metrics and logs.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::Never => "never",
-            Self::IfSeenAbsent => "if_seen_absent",
-            Self::Superseded => "superseded",
+            Self::KeyNeverReused => "never",
+            Self::DeletedSinceRead => "if_seen_absent",
+            Self::DeletedDuringCommit => "superseded",
         }
     }
 }
 
 /// The call and error counts of one Redis command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CommandCount {
+pub struct CommandStats {
     /// The command's name in lowercase.
     pub name: &'static str,
     /// The number of calls, including failed calls.
-    pub calls: u64,
+    pub call_count: u64,
     /// The number of calls that returned an error.
-    pub errors: u64,
+    pub error_count: u64,
 }
 
 /// The connection counts of the Redis port.
@@ -59,42 +59,42 @@ pub struct ConnectionCounts {
 #[derive(Debug)]
 struct CommandCounter {
     name: &'static str,
-    calls: AtomicU64,
-    errors: AtomicU64,
+    call_count: AtomicU64,
+    error_count: AtomicU64,
 }
 
 /// Batches updates to the shared command counters. Consecutive calls of the same command need only one atomic
 /// operation, which reduces contention between threads.
-pub struct CommandTally<'a> {
+pub struct CommandCountBatch<'a> {
     counters: &'a [CommandCounter],
-    command_index: usize,
-    pending_calls: u64,
+    pending_command_index: usize,
+    pending_call_count: u64,
 }
 
-impl CommandTally<'_> {
+impl CommandCountBatch<'_> {
     /// Counts one execution of a command, and whether it failed. `index` is the command's position in the
     /// list that was passed to `RedisCounters::register_commands`.
     #[inline]
-    pub fn add(&mut self, index: usize, has_failed: bool) {
-        if index != self.command_index {
+    pub fn record_call(&mut self, index: usize, has_failed: bool) {
+        if index != self.pending_command_index {
             self.flush();
-            self.command_index = index;
+            self.pending_command_index = index;
         }
-        self.pending_calls += 1;
+        self.pending_call_count += 1;
         if has_failed && let Some(counter) = self.counters.get(index) {
-            counter.errors.fetch_add(1, Ordering::Relaxed);
+            counter.error_count.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     fn flush(&mut self) {
-        let calls = std::mem::take(&mut self.pending_calls);
-        if let Some(counter) = self.counters.get(self.command_index).filter(|_| calls > 0) {
-            counter.calls.fetch_add(calls, Ordering::Relaxed);
+        let calls = std::mem::take(&mut self.pending_call_count);
+        if let Some(counter) = self.counters.get(self.pending_command_index).filter(|_| calls > 0) {
+            counter.call_count.fetch_add(calls, Ordering::Relaxed);
         }
     }
 }
 
-impl Drop for CommandTally<'_> {
+impl Drop for CommandCountBatch<'_> {
     fn drop(&mut self) {
         self.flush();
     }
@@ -103,87 +103,88 @@ impl Drop for CommandTally<'_> {
 /// The counts of commands, connections and discarded writes on the Redis port since startup.
 #[derive(Debug, Default)]
 pub struct RedisCounters {
-    discarded: [AtomicU64; DiscardRule::ALL.len()],
-    commands: OnceLock<Vec<CommandCounter>>,
-    connections: Mutex<ConnectionCounts>,
-    unprotected_families: Mutex<Vec<(String, u64)>>,
+    discarded_writes_by_reason: [AtomicU64; WriteDiscardReason::ALL.len()],
+    command_counters: OnceLock<Vec<CommandCounter>>,
+    connection_counts: Mutex<ConnectionCounts>,
+    prefixes_without_logout_rule: Mutex<Vec<(String, u64)>>,
 }
 
 impl RedisCounters {
     /// Counts one write that was discarded for the given reason.
-    pub fn add_discarded(&self, rule: DiscardRule) {
-        self.discarded[rule as usize].fetch_add(1, Ordering::Relaxed);
+    pub fn record_discarded_write(&self, rule: WriteDiscardReason) {
+        self.discarded_writes_by_reason[rule as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the number of writes that were discarded for the given reason.
     #[must_use]
-    pub fn discarded(&self, rule: DiscardRule) -> u64 {
-        self.discarded[rule as usize].load(Ordering::Relaxed)
+    pub fn discarded_write_count(&self, rule: WriteDiscardReason) -> u64 {
+        self.discarded_writes_by_reason[rule as usize].load(Ordering::Relaxed)
     }
 
     /// Creates a counter for each command name. Commands are then identified by their index in `names`. Only
     /// the first call has an effect.
     pub fn register_commands(&self, names: impl Iterator<Item = &'static str>) {
-        let counter = |name| CommandCounter { name, calls: AtomicU64::new(0), errors: AtomicU64::new(0) };
-        self.commands.get_or_init(|| names.map(counter).collect());
+        let counter =
+            |name| CommandCounter { name, call_count: AtomicU64::new(0), error_count: AtomicU64::new(0) };
+        self.command_counters.get_or_init(|| names.map(counter).collect());
     }
 
     /// Starts a batch of updates to the command counters. All updates are visible once the returned batch is
     /// dropped.
     #[inline]
-    pub fn tally(&self) -> CommandTally<'_> {
-        CommandTally {
-            counters: self.commands.get().map_or(&[], Vec::as_slice),
-            command_index: 0,
-            pending_calls: 0,
+    pub fn start_command_batch(&self) -> CommandCountBatch<'_> {
+        CommandCountBatch {
+            counters: self.command_counters.get().map_or(&[], Vec::as_slice),
+            pending_command_index: 0,
+            pending_call_count: 0,
         }
     }
 
     /// Returns the call and error counts of each command that was called at least once.
-    pub fn commands(&self) -> impl Iterator<Item = CommandCount> {
-        let count = |counter: &CommandCounter| CommandCount {
+    pub fn command_stats(&self) -> impl Iterator<Item = CommandStats> {
+        let count = |counter: &CommandCounter| CommandStats {
             name: counter.name,
-            calls: counter.calls.load(Ordering::Relaxed),
-            errors: counter.errors.load(Ordering::Relaxed),
+            call_count: counter.call_count.load(Ordering::Relaxed),
+            error_count: counter.error_count.load(Ordering::Relaxed),
         };
-        self.commands.get().into_iter().flatten().map(count).filter(|count| count.calls > 0)
+        self.command_counters.get().into_iter().flatten().map(count).filter(|count| count.call_count > 0)
     }
 
     /// Counts a new Redis connection.
     pub fn record_connection_opened(&self) {
-        let mut connections = self.connections.lock();
+        let mut connections = self.connection_counts.lock();
         connections.open += 1;
         connections.accepted += 1;
     }
 
     /// Counts a closed Redis connection.
     pub fn record_connection_closed(&self) {
-        self.connections.lock().open -= 1;
+        self.connection_counts.lock().open -= 1;
     }
 
     /// Counts a rejected connection, and returns the total number of rejected connections.
     pub fn record_connection_rejected(&self) -> u64 {
-        let mut connections = self.connections.lock();
+        let mut connections = self.connection_counts.lock();
         connections.rejected += 1;
         connections.rejected
     }
 
     /// Returns the current connection counts.
     #[must_use]
-    pub fn connections(&self) -> ConnectionCounts {
-        *self.connections.lock()
+    pub fn connection_counts(&self) -> ConnectionCounts {
+        *self.connection_counts.lock()
     }
 
     /// Replaces the list of key prefixes that look like sessions, but have no logout rule to keep a stale
     /// write from recreating a deleted key.
-    pub fn set_unprotected_families(&self, families: Vec<(String, u64)>) {
-        *self.unprotected_families.lock() = families;
+    pub fn set_prefixes_without_logout_rule(&self, families: Vec<(String, u64)>) {
+        *self.prefixes_without_logout_rule.lock() = families;
     }
 
     /// Returns the key prefixes that look like sessions, but have no logout rule to keep a stale write from
     /// recreating a deleted key. Each comes with the number of keys created under it.
     #[must_use]
-    pub fn unprotected_families(&self) -> Vec<(String, u64)> {
-        self.unprotected_families.lock().clone()
+    pub fn prefixes_without_logout_rule(&self) -> Vec<(String, u64)> {
+        self.prefixes_without_logout_rule.lock().clone()
     }
 }

@@ -6,7 +6,7 @@ use sysinfo::System;
 
 /// The memory that a node needs besides its cache of session records, in bytes. It covers the replication
 /// log, queues, connections and the binary.
-const OVERHEAD_BYTES: u64 = 256 << 20;
+const NON_CACHE_MEMORY_BYTES: u64 = 256 << 20;
 
 /// The minimum size of the session record cache when it is sized automatically, in bytes.
 const RECORD_CACHE_BYTES_MIN: u64 = 64 << 20;
@@ -18,8 +18,8 @@ pub fn default_record_cache_bytes() -> usize {
     let mut system = System::new();
     system.refresh_memory();
     let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let allowed = cgroup_memory_limit(&cgroups, Path::new("/sys/fs/cgroup")).unwrap_or(u64::MAX);
-    usize::try_from(record_cache_share(system.total_memory().min(allowed))).unwrap_or(usize::MAX)
+    let allowed = cgroup_memory_limit_bytes(&cgroups, Path::new("/sys/fs/cgroup")).unwrap_or(u64::MAX);
+    usize::try_from(record_cache_bytes_for_memory(system.total_memory().min(allowed))).unwrap_or(usize::MAX)
 }
 
 /// Returns the lowest memory limit of this process's cgroup and its ancestors, in bytes. `cgroups` is the
@@ -27,7 +27,7 @@ pub fn default_record_cache_bytes() -> usize {
 ///
 /// Ancestors matter because systemd may set the limit on the service's slice, and a container sees its limit
 /// at the root.
-fn cgroup_memory_limit(cgroups: &str, mount: &Path) -> Option<u64> {
+fn cgroup_memory_limit_bytes(cgroups: &str, mount: &Path) -> Option<u64> {
     let limit_of = |line: &str| {
         let (controllers, cgroup) = line.split_once(':')?.1.split_once(':')?;
         // An empty controller list denotes cgroup v2. The `memory` controller denotes cgroup v1.
@@ -55,14 +55,14 @@ pub fn record_cache_bytes_for_budget(process_bytes: usize) -> usize {
     process_bytes - (process_bytes / 2).min((128 << 20) + process_bytes / 4)
 }
 
-fn record_cache_share(memory_bytes: u64) -> u64 {
-    (memory_bytes.saturating_sub(OVERHEAD_BYTES) / 2).max(RECORD_CACHE_BYTES_MIN)
+fn record_cache_bytes_for_memory(memory_bytes: u64) -> u64 {
+    (memory_bytes.saturating_sub(NON_CACHE_MEMORY_BYTES) / 2).max(RECORD_CACHE_BYTES_MIN)
 }
 
 /// Returns the number of CPU cores that the process may use, given its affinity and container quota. Returns
 /// 0 if the number is unknown.
 #[must_use]
-pub fn cores() -> u32 {
+pub fn available_cpu_cores() -> u32 {
     std::thread::available_parallelism().map_or(0, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX))
 }
 
@@ -72,6 +72,12 @@ pub fn record_bytes() -> usize {
     default_record_cache_bytes()
 }
 
+#[deprecated(note = "renamed to `available_cpu_cores`")]
+#[doc(hidden)]
+pub fn cores() -> u32 {
+    available_cpu_cores()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -79,9 +85,9 @@ mod tests {
     #[test]
     fn record_cache_gets_half_of_spare_memory_with_a_minimum() {
         const GIB: u64 = 1 << 30;
-        assert_eq!(record_cache_share(2 * GIB), 896 << 20);
-        assert_eq!(record_cache_share(0), 64 << 20);
-        assert!(default_record_cache_bytes() >= 64 << 20 && cores() > 0);
+        assert_eq!(record_cache_bytes_for_memory(2 * GIB), 896 << 20);
+        assert_eq!(record_cache_bytes_for_memory(0), 64 << 20);
+        assert!(default_record_cache_bytes() >= 64 << 20 && available_cpu_cores() > 0);
     }
 
     #[test]
@@ -107,7 +113,7 @@ mod tests {
             ("5:cpu,cpuacct:/\n4:memory:/system.slice/a.service\n", Some(300)),
             ("", None),
         ] {
-            assert_eq!(cgroup_memory_limit(cgroups, mount.path()), limit, "{cgroups}");
+            assert_eq!(cgroup_memory_limit_bytes(cgroups, mount.path()), limit, "{cgroups}");
         }
     }
 

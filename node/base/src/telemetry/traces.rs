@@ -41,13 +41,13 @@ pub type TraceParent = Arc<str>;
 
 /// Decides which requests are traced, and creates their spans.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Traces {
+pub struct TraceSampler {
     /// The fraction of requests without a trace context that start a new trace. `None` if no collector is
     /// configured.
     sample_ratio: Option<f64>,
 }
 
-impl Traces {
+impl TraceSampler {
     /// Creates the trace sampler from the node's telemetry settings.
     #[must_use]
     pub fn new(config: &TelemetryConfig) -> Self {
@@ -117,7 +117,7 @@ pub fn current_traceparent() -> Option<TraceParent> {
 /// Converts a `traceparent` header value that a peer sent. Returns `None` if the value is empty or too long.
 /// Its syntax is not checked.
 #[must_use]
-pub fn accept_traceparent(traceparent: &str) -> Option<TraceParent> {
+pub fn traceparent_from_peer(traceparent: &str) -> Option<TraceParent> {
     (!traceparent.is_empty() && traceparent.len() <= TRACEPARENT_BYTES_MAX).then(|| traceparent.into())
 }
 
@@ -169,13 +169,13 @@ fn collector_tls_config(ca_file: &Path) -> Result<ClientTlsConfig, String> {
         |error: &dyn Display| format!("{} (telemetry.trace_ca_file): {error}", text::display_path(ca_file));
     let text = text::read_pem(ca_file).map_err(|error| ca_file_error(&error))?;
     let mut roots = RootCertStore::empty();
-    for certificate in pem::certificates(&text).map_err(|error| ca_file_error(&error))? {
+    for certificate in pem::parse_certificates(&text).map_err(|error| ca_file_error(&error))? {
         roots.add(certificate).map_err(|error| ca_file_error(&error))?;
     }
     Ok(ClientTlsConfig::new().trust_anchors(roots.roots))
 }
 
-pub(super) fn tracer(provider: &SdkTracerProvider) -> SdkTracer {
+pub(super) fn build_tracer(provider: &SdkTracerProvider) -> SdkTracer {
     provider.tracer("sojourn")
 }
 
@@ -203,16 +203,20 @@ pub fn current() -> Option<TraceParent> {
     current_traceparent()
 }
 
-#[deprecated(note = "renamed to `accept_traceparent`")]
+#[deprecated(note = "renamed to `traceparent_from_peer`")]
 #[doc(hidden)]
 pub fn received(traceparent: &str) -> Option<TraceParent> {
-    accept_traceparent(traceparent)
+    traceparent_from_peer(traceparent)
 }
 
-impl Traces {
+impl TraceSampler {
     #[deprecated(note = "renamed to `request_span`")]
     #[doc(hidden)]
     pub fn of_call(self, method: &'static str, traceparent: &str, rng: &SharedRng) -> Span {
         self.request_span(method, traceparent, rng)
     }
 }
+
+#[deprecated(note = "renamed to `TraceSampler`")]
+#[doc(hidden)]
+pub type Traces = TraceSampler;

@@ -12,7 +12,7 @@ use crate::status::Failure;
 
 /// The admission policy for authenticated callers: which methods they may call, and which limits apply to
 /// their connections.
-pub trait Admission: Send + Sync + 'static {
+pub trait AdmissionPolicy: Send + Sync + 'static {
     /// Returns whether `caller` is a node that was removed from the cluster. Such a node may call only the
     /// replication and membership services, which tell it that it was removed.
     fn is_removed(&self, caller: &PeerIdentity) -> bool;
@@ -49,7 +49,7 @@ pub trait Admission: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AdmitAll;
 
-impl Admission for AdmitAll {
+impl AdmissionPolicy for AdmitAll {
     fn is_removed(&self, _: &PeerIdentity) -> bool {
         false
     }
@@ -60,12 +60,12 @@ impl Admission for AdmitAll {
 }
 
 /// A view of the cluster's membership that tells the transport which nodes were removed.
-pub trait RemovedNodes: Send + Sync + 'static {
+pub trait NodeRemovalCheck: Send + Sync + 'static {
     /// Returns whether `caller` is a node that was removed from the cluster.
     fn is_removed(&self, caller: &PeerIdentity) -> bool;
 }
 
-impl<T: RemovedNodes> Admission for watch::Receiver<Arc<T>> {
+impl<T: NodeRemovalCheck> AdmissionPolicy for watch::Receiver<Arc<T>> {
     fn is_removed(&self, caller: &PeerIdentity) -> bool {
         self.borrow().is_removed(caller)
     }
@@ -82,3 +82,7 @@ impl<T: RemovedNodes> Admission for watch::Receiver<Arc<T>> {
         })
     }
 }
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::AdmissionPolicy as Admission;

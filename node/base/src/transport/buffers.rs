@@ -12,31 +12,31 @@ use tokio_util::sync::CancellationToken;
 
 /// The memory budget for request and response buffers that all client connections of a node share. One
 /// connection may use at most half of it.
-pub struct ClientBuffers {
-    bytes_max: usize,
-    next_id: AtomicU64,
-    ledger: Mutex<UsageLedger>,
+pub struct ClientBufferBudget {
+    total_bytes_max: usize,
+    next_account_id: AtomicU64,
+    usage_ledger: Mutex<BufferUsageLedger>,
 }
 
 #[derive(Default)]
-struct UsageLedger {
+struct BufferUsageLedger {
     /// For each connection that uses more than its free allowance: the excess in bytes, and the token that
     /// closes the connection. The key is the connection's account ID.
-    accounts: BTreeMap<u64, (usize, CancellationToken)>,
-    total_bytes: usize,
+    usage_by_account: BTreeMap<u64, (usize, CancellationToken)>,
+    total_metered_bytes: usize,
     eviction_count: u64,
 }
 
 /// Tracks the buffer memory that one connection uses.
 #[derive(Clone)]
-pub struct BufferAccount(Arc<AccountState>);
+pub struct BufferAccount(Arc<BufferAccountState>);
 
-struct AccountState {
+struct BufferAccountState {
     id: u64,
-    buffers: Arc<ClientBuffers>,
+    budget: Arc<ClientBufferBudget>,
     used_bytes: AtomicUsize,
-    unmetered_bytes: usize,
-    evicted: CancellationToken,
+    free_allowance_bytes: usize,
+    eviction_token: CancellationToken,
 }
 
 /// A guard that counts a buffer's size toward its connection's memory usage until the guard is dropped.
@@ -45,57 +45,57 @@ pub struct BufferCharge {
     bytes: usize,
 }
 
-impl ClientBuffers {
+impl ClientBufferBudget {
     /// Creates a budget of `bytes_max` bytes for the buffers of all clients.
-    pub fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { bytes_max, next_id: AtomicU64::new(0), ledger: Mutex::default() })
+    pub fn new(total_bytes_max: usize) -> Arc<Self> {
+        Arc::new(Self { total_bytes_max, next_account_id: AtomicU64::new(0), usage_ledger: Mutex::default() })
     }
 
     /// Starts tracking the buffer memory of a new connection.
     ///
-    /// The first `unmetered_bytes` do not count toward the budget. A connection that stays within them takes
+    /// The first `free_allowance_bytes` do not count toward the budget. A connection that stays within them takes
     /// no shared lock, and is never closed to free memory.
-    pub fn open_account(self: &Arc<Self>, unmetered_bytes: usize) -> BufferAccount {
-        BufferAccount(Arc::new(AccountState {
-            id: self.next_id.fetch_add(1, Ordering::Relaxed),
-            buffers: self.clone(),
+    pub fn open_account(self: &Arc<Self>, free_allowance_bytes: usize) -> BufferAccount {
+        BufferAccount(Arc::new(BufferAccountState {
+            id: self.next_account_id.fetch_add(1, Ordering::Relaxed),
+            budget: self.clone(),
             used_bytes: AtomicUsize::new(0),
-            unmetered_bytes,
-            evicted: CancellationToken::new(),
+            free_allowance_bytes,
+            eviction_token: CancellationToken::new(),
         }))
     }
 
     /// Records a connection's current memory usage. While a limit is exceeded, closes the connection that
     /// uses the most memory.
-    fn update_usage(&self, balance: &AccountState) {
-        let mut ledger = self.ledger.lock();
-        ledger.remove(balance.id);
+    fn update_usage(&self, account: &BufferAccountState) {
+        let mut ledger = self.usage_ledger.lock();
+        ledger.remove_account(account.id);
         // Read the usage under the lock, so that the last of several concurrent updates sees the final value.
-        let excess = balance.used_bytes.load(Ordering::Relaxed).saturating_sub(balance.unmetered_bytes);
+        let excess = account.used_bytes.load(Ordering::Relaxed).saturating_sub(account.free_allowance_bytes);
         // Do not count an evicted connection, because it is about to free its memory.
-        if excess == 0 || balance.evicted.is_cancelled() {
+        if excess == 0 || account.eviction_token.is_cancelled() {
             return;
         }
-        ledger.total_bytes += excess;
-        ledger.accounts.insert(balance.id, (excess, balance.evicted.clone()));
-        if excess > self.bytes_max / 2 {
-            ledger.evict(balance.id);
+        ledger.total_metered_bytes += excess;
+        ledger.usage_by_account.insert(account.id, (excess, account.eviction_token.clone()));
+        if excess > self.total_bytes_max / 2 {
+            ledger.evict_account(account.id);
         }
-        while ledger.total_bytes > self.bytes_max
-            && let Some((&largest, _)) = ledger.accounts.iter().max_by_key(|(_, (bytes, _))| *bytes)
+        while ledger.total_metered_bytes > self.total_bytes_max
+            && let Some((&largest, _)) = ledger.usage_by_account.iter().max_by_key(|(_, (bytes, _))| *bytes)
         {
-            ledger.evict(largest);
+            ledger.evict_account(largest);
         }
     }
 }
 
-impl UsageLedger {
-    fn remove(&mut self, id: u64) -> Option<(usize, CancellationToken)> {
-        self.accounts.remove(&id).inspect(|(bytes, _)| self.total_bytes -= bytes)
+impl BufferUsageLedger {
+    fn remove_account(&mut self, id: u64) -> Option<(usize, CancellationToken)> {
+        self.usage_by_account.remove(&id).inspect(|(bytes, _)| self.total_metered_bytes -= bytes)
     }
 
-    fn evict(&mut self, id: u64) {
-        let Some((bytes, evicted)) = self.remove(id) else { return };
+    fn evict_account(&mut self, id: u64) {
+        let Some((bytes, evicted)) = self.remove_account(id) else { return };
         evicted.cancel();
         self.eviction_count += 1;
         // Log exponentially less often, so that a client that reconnects in a loop cannot flood the log.
@@ -121,7 +121,7 @@ impl BufferAccount {
     /// Returns the token that is canceled when this connection must close because it uses too much buffer
     /// memory.
     pub fn eviction_token(&self) -> &CancellationToken {
-        &self.0.evicted
+        &self.0.eviction_token
     }
 }
 
@@ -142,8 +142,8 @@ impl BufferCharge {
         let before = balance.used_bytes.fetch_add(difference, Ordering::Relaxed);
         // Skip the shared lock if the usage is within the unmetered allowance both before and after the
         // change.
-        if before.max(before.wrapping_add(difference)) > balance.unmetered_bytes {
-            balance.buffers.update_usage(balance);
+        if before.max(before.wrapping_add(difference)) > balance.free_allowance_bytes {
+            balance.budget.update_usage(balance);
         }
     }
 }
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn evicts_largest_account_when_budget_is_exceeded() {
-        let buffers = ClientBuffers::new(100);
+        let buffers = ClientBufferBudget::new(100);
         let accounts = [(); 4].map(|()| buffers.open_account(10));
         let evicted = || accounts.each_ref().map(|account| account.eviction_token().is_cancelled());
         let mut charges = vec![accounts[0].charge(60), accounts[1].charge(50), accounts[2].charge(20)];
@@ -171,6 +171,6 @@ mod tests {
         charges.push(accounts[1].charge(11));
         assert_eq!(evicted(), [true, true, false, false], "one account may use half");
         drop(charges);
-        assert_eq!(buffers.ledger.lock().total_bytes, 0);
+        assert_eq!(buffers.usage_ledger.lock().total_metered_bytes, 0);
     }
 }

@@ -61,41 +61,48 @@ pub type PeerRoutes = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The `PeerChannels` implementation that connects with mutual TLS over the `Network` trait.
 pub struct TlsChannels {
-    dialer: Arc<Dialer>,
-    routes: PeerRoutes,
+    dialer: Arc<PeerDialer>,
+    address_overrides: PeerRoutes,
     cached_channels: Mutex<BTreeMap<(String, PeerExpectation), Channel>>,
 }
 
-struct Dialer {
+struct PeerDialer {
     env: Environment,
     tls: NodeTls,
     limits: TransportLimits,
     dns_cache: DnsCache,
     /// The last connection error for each address. An error is logged again only when it changes.
-    last_errors: Mutex<BTreeMap<String, String>>,
+    last_error_by_address: Mutex<BTreeMap<String, String>>,
 }
 
 impl TlsChannels {
     /// Creates an empty channel cache whose connections present this node's certificate.
     #[must_use]
-    pub fn new(env: Environment, tls: NodeTls, limits: TransportLimits, routes: PeerRoutes) -> Self {
-        let dialer = Arc::new(Dialer {
+    pub fn new(
+        env: Environment,
+        tls: NodeTls,
+        limits: TransportLimits,
+        address_overrides: PeerRoutes,
+    ) -> Self {
+        let dialer = Arc::new(PeerDialer {
             env,
             tls,
             limits,
             dns_cache: DnsCache::default(),
-            last_errors: Mutex::default(),
+            last_error_by_address: Mutex::default(),
         });
-        Self { dialer, routes, cached_channels: Mutex::default() }
+        Self { dialer, address_overrides, cached_channels: Mutex::default() }
     }
 
     /// Returns the address to dial for the expected node: the configured override if there is one, and
     /// otherwise `address`.
-    fn dial_address<'a>(&'a self, address: &'a str, expect: &PeerExpectation) -> &'a str {
+    fn address_to_dial<'a>(&'a self, address: &'a str, expect: &PeerExpectation) -> &'a str {
         match expect {
-            PeerExpectation::Node { name, region } => {
-                self.routes.get(region).and_then(|nodes| nodes.get(name)).map_or(address, String::as_str)
-            }
+            PeerExpectation::Node { name, region } => self
+                .address_overrides
+                .get(region)
+                .and_then(|nodes| nodes.get(name))
+                .map_or(address, String::as_str),
             PeerExpectation::AnyNode => address,
         }
     }
@@ -103,7 +110,7 @@ impl TlsChannels {
 
 impl PeerChannels for TlsChannels {
     fn channel(&self, address: &str, expect: PeerExpectation) -> Channel {
-        let address = self.dial_address(address, &expect).to_owned();
+        let address = self.address_to_dial(address, &expect).to_owned();
         let mut cached = self.cached_channels.lock();
         if let Some(channel) = cached.get(&(address.clone(), expect.clone())) {
             return channel.clone();
@@ -114,7 +121,7 @@ impl PeerChannels for TlsChannels {
     }
 
     fn forget(&self, address: &str, expect: &PeerExpectation) {
-        let address = self.dial_address(address, expect).to_owned();
+        let address = self.address_to_dial(address, expect).to_owned();
         self.cached_channels.lock().remove(&(address, expect.clone()));
     }
 
@@ -127,7 +134,7 @@ impl PeerChannels for TlsChannels {
     }
 }
 
-impl Dialer {
+impl PeerDialer {
     fn build_lazy_channel(self: Arc<Self>, address: String, expect: PeerExpectation) -> Channel {
         let limits = &self.limits;
         let timeout = Duration::from_millis(limits.connect_timeout_ms);
@@ -152,9 +159,9 @@ let expect = expect.clone();
         address: &str,
         expect: &PeerExpectation,
     ) -> io::Result<ClosableStream<TlsStream<Box<dyn Connection>>>> {
-        let host = server_name(address)?;
+        let host = tls_server_name(address)?;
         let (connection, resolved_address) = self.dns_cache.connect(&self.env, address).await?;
-        let connector = TlsConnector::from(self.tls.client());
+        let connector = TlsConnector::from(self.tls.client_config());
         let handshake_result = connector.connect(host, connection).await;
         let stream = handshake_result
             .inspect_err(|error| self.log_connect_error(address, &format!("TLS handshake: {error}")))?;
@@ -169,8 +176,8 @@ let expect = expect.clone();
             Ok(trust_lost) => {
                 // Cache the address only now that the certificate has proved that the expected node is behind
                 // it.
-                self.dns_cache.record_verified(address, resolved_address);
-                self.last_errors.lock().remove(address);
+                self.dns_cache.record_verified_address(address, resolved_address);
+                self.last_error_by_address.lock().remove(address);
                 Ok(ClosableStream::new(stream, trust_lost, ()))
             }
             Err(reason) => {
@@ -181,9 +188,9 @@ let expect = expect.clone();
     }
 }
 
-impl Dialer {
+impl PeerDialer {
     fn log_connect_error(&self, address: &str, reason: &str) {
-        let previous_reason = self.last_errors.lock().insert(address.to_owned(), reason.to_owned());
+        let previous_reason = self.last_error_by_address.lock().insert(address.to_owned(), reason.to_owned());
         if previous_reason.as_deref() != Some(reason) {
             crate::warn!(address, reason, "cannot connect to a node");
         }
@@ -212,7 +219,7 @@ fn check_peer_identity(
     }
 }
 
-fn server_name(address: &str) -> io::Result<ServerName<'static>> {
+fn tls_server_name(address: &str) -> io::Result<ServerName<'static>> {
     let invalid =
         || io::Error::new(io::ErrorKind::InvalidInput, format!("{address:?} is not a host:port address"));
     let (host, _) = split_address(address).ok_or_else(invalid)?;

@@ -33,7 +33,7 @@ impl<S, T> ClosableStream<S, T> {
     /// A write that makes progress needs no check, because HTTP/2 always has a read pending, and reads check
     /// the close signal. A blocked write does, because a peer that stops reading could otherwise keep the
     /// connection open.
-    fn check_open_if_blocked<R>(
+    fn check_open_if_write_blocked<R>(
         &mut self,
         cx: &mut Context<'_>,
         written: Poll<io::Result<R>>,
@@ -71,17 +71,17 @@ impl<S: AsyncBufRead + Unpin, T: Unpin> AsyncBufRead for ClosableStream<S, T> {
 impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for ClosableStream<S, T> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.check_open_if_blocked(cx, written)
+        self.check_open_if_write_blocked(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.check_open_if_blocked(cx, flushed)
+        self.check_open_if_write_blocked(cx, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let closed = Pin::new(&mut self.stream).poll_shutdown(cx);
-        self.check_open_if_blocked(cx, closed)
+        self.check_open_if_write_blocked(cx, closed)
     }
 
     fn poll_write_vectored(
@@ -90,7 +90,7 @@ impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for ClosableStream<S, T> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
-        self.check_open_if_blocked(cx, written)
+        self.check_open_if_write_blocked(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -21,25 +21,25 @@ const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Enforces a node's total and per-client connection limits.
 pub(super) struct ConnectionLimiter {
-    client_pool: Arc<Semaphore>,
-    reserved_pool: Arc<Semaphore>,
+    client_connection_permits: Arc<Semaphore>,
+    reserved_connection_permits: Arc<Semaphore>,
     /// The number of open connections, by client name.
-    connections_by_client: Arc<Mutex<HashMap<String, u32>>>,
+    connection_count_by_client: Arc<Mutex<HashMap<String, u32>>>,
     limits: TransportLimits,
     clock: Arc<dyn Clock>,
-    rejection_log: Mutex<RejectionLog>,
+    rejection_log_throttle: Mutex<RejectionLogThrottle>,
 }
 
 /// A guard that counts one connection against the limits until it is dropped.
 pub(super) struct ConnectionPermit {
     client_name: String,
-    connections_by_client: Arc<Mutex<HashMap<String, u32>>>,
+    connection_count_by_client: Arc<Mutex<HashMap<String, u32>>>,
     _pool_permit: OwnedSemaphorePermit,
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut counts = self.connections_by_client.lock();
+        let mut counts = self.connection_count_by_client.lock();
         let Some(count) = counts.get_mut(&self.client_name) else { return };
         *count -= 1;
         if *count == 0 {
@@ -50,20 +50,20 @@ impl Drop for ConnectionPermit {
 
 /// The state for rate-limiting log messages about rejected connections.
 #[derive(Default)]
-struct RejectionLog {
-    unlogged_count: u64,
+struct RejectionLogThrottle {
+    rejections_since_last_log: u64,
     last_logged_at: Option<Duration>,
 }
 
 impl ConnectionLimiter {
     pub(super) fn new(limits: &TransportLimits, clock: Arc<dyn Clock>) -> Self {
         Self {
-            client_pool: Arc::new(Semaphore::new(limits.connections_max)),
-            reserved_pool: Arc::new(Semaphore::new(RESERVED_CONNECTIONS_MAX)),
-            connections_by_client: Arc::default(),
+            client_connection_permits: Arc::new(Semaphore::new(limits.connections_max)),
+            reserved_connection_permits: Arc::new(Semaphore::new(RESERVED_CONNECTIONS_MAX)),
+            connection_count_by_client: Arc::default(),
             limits: limits.clone(),
             clock,
-            rejection_log: Mutex::default(),
+            rejection_log_throttle: Mutex::default(),
         }
     }
 
@@ -81,12 +81,13 @@ impl ConnectionLimiter {
             Ok(PeerIdentity::Client { name }) => self.limits.operators.contains(name),
             Err(_) => false,
         };
-        let pool = if is_reserved { &self.reserved_pool } else { &self.client_pool };
+        let pool =
+            if is_reserved { &self.reserved_connection_permits } else { &self.client_connection_permits };
         let Ok(permit) = pool.clone().try_acquire_owned() else {
             self.record_rejection("clients", self.limits.connections_max);
             return None;
         };
-        let mut counts = self.connections_by_client.lock();
+        let mut counts = self.connection_count_by_client.lock();
         let count = counts.entry(client.to_owned()).or_default();
         if let Some(caller_limit) = caller_limit.filter(|caller_limit| *count >= *caller_limit) {
             drop(counts);
@@ -97,21 +98,21 @@ impl ConnectionLimiter {
         drop(counts);
         Some(ConnectionPermit {
             client_name: client.to_owned(),
-            connections_by_client: self.connections_by_client.clone(),
+            connection_count_by_client: self.connection_count_by_client.clone(),
             _pool_permit: permit,
         })
     }
 
     fn record_rejection(&self, whose: &str, connections_max: usize) {
         let now = self.clock.monotonic();
-        let mut rejections = self.rejection_log.lock();
-        rejections.unlogged_count += 1;
+        let mut rejections = self.rejection_log_throttle.lock();
+        rejections.rejections_since_last_log += 1;
         if rejections
             .last_logged_at
             .is_none_or(|logged_at| now.saturating_sub(logged_at) >= REJECTION_LOG_INTERVAL)
         {
             rejections.last_logged_at = Some(now);
-            let refused = std::mem::take(&mut rejections.unlogged_count);
+            let refused = std::mem::take(&mut rejections.rejections_since_last_log);
             crate::warn!(
                 refused,
                 whose,

@@ -9,9 +9,9 @@ use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 
-use super::admission::Admission;
+use super::admission::AdmissionPolicy;
 use super::incoming::PeerConnection;
-use super::metering::StreamMeter;
+use super::metering::StreamBufferMeter;
 use super::rejection::reject_request;
 use crate::env::Spawn;
 use crate::security::PeerIdentity;
@@ -30,8 +30,8 @@ const NODE_ONLY_PATH_PREFIXES: [&str; 2] = ["/sojourn.replication.", "/sojourn.m
 /// response.
 #[derive(Clone)]
 pub(super) struct AuthorizationLayer {
-    pub(super) admission: Arc<dyn Admission>,
-    pub(super) spawn: Arc<dyn Spawn>,
+    pub(super) admission_policy: Arc<dyn AdmissionPolicy>,
+    pub(super) spawner: Arc<dyn Spawn>,
 }
 
 /// The service that [`AuthorizationLayer`] creates. It authorizes each request, and counts the memory of
@@ -39,15 +39,19 @@ pub(super) struct AuthorizationLayer {
 #[derive(Clone)]
 pub(super) struct AuthorizationService<S> {
     inner: S,
-    spawn: Arc<dyn Spawn>,
-    admission: Arc<dyn Admission>,
+    spawner: Arc<dyn Spawn>,
+    admission_policy: Arc<dyn AdmissionPolicy>,
 }
 
 impl<S> Layer<S> for AuthorizationLayer {
     type Service = AuthorizationService<S>;
 
     fn layer(&self, inner: S) -> AuthorizationService<S> {
-        AuthorizationService { inner, spawn: self.spawn.clone(), admission: self.admission.clone() }
+        AuthorizationService {
+            inner,
+            spawner: self.spawner.clone(),
+            admission_policy: self.admission_policy.clone(),
+        }
     }
 }
 
@@ -66,10 +70,11 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let connection = request.extensions().get::<PeerConnection>();
-        match authorize(connection, request.uri().path(), &*self.admission) {
+        match authorize_request(connection, request.uri().path(), &*self.admission_policy) {
             Ok(identity) => {
                 let account = connection.and_then(|connection| connection.buffer_account.clone());
-                let meter = account.map(|account| StreamMeter::attach(account, &mut request));
+                let meter =
+                    account.map(|account| StreamBufferMeter::attach_to_request(account, &mut request));
                 request.extensions_mut().insert(identity);
                 let response = self.inner.call(request);
                 Either::Right(Box::pin(async move {
@@ -81,17 +86,17 @@ where
                 }))
             }
             Err(failure) => {
-                Either::Left(ready(Ok(reject_request(request.into_body(), failure, &*self.spawn))))
+                Either::Left(ready(Ok(reject_request(request.into_body(), failure, &*self.spawner))))
             }
         }
     }
 }
 
 /// Returns the caller's identity if the caller may call the method at `path`.
-fn authorize(
+fn authorize_request(
     connection: Option<&PeerConnection>,
     path: &str,
-    admission: &dyn Admission,
+    admission: &dyn AdmissionPolicy,
 ) -> Result<PeerIdentity, Failure> {
     let identity = match connection.map(|connection| &connection.identity) {
         Some(Ok(identity)) => identity.clone(),

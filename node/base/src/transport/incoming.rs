@@ -11,13 +11,13 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
-use super::admission::Admission;
+use super::admission::AdmissionPolicy;
 use super::buffers::BufferAccount;
 use super::closable::ClosableStream;
 use super::connection_limiter::{ConnectionLimiter, ConnectionPermit};
 use super::limits::TransportLimits;
-use super::slots::EvictingSlots;
-use crate::env::{Connection, Endpoints, Environment, Listener};
+use super::slots::LruConnectionSlots;
+use crate::env::{Connection, ConnectionAddresses, Environment, Listener};
 use crate::security::{IdentityError, NodeTls, PeerIdentity};
 
 /// How long to wait after `accept` fails, for example because the process has run out of file descriptors.
@@ -51,18 +51,18 @@ pub(super) fn spawn_accept_loop(
     tls: NodeTls,
     limits: &TransportLimits,
     env: &Environment,
-    admission: Arc<dyn Admission>,
+    admission: Arc<dyn AdmissionPolicy>,
 ) -> mpsc::Receiver<io::Result<AcceptedConnection>> {
     let (sender, receiver) = mpsc::channel(16);
     let limiter = Arc::new(ConnectionLimiter::new(limits, env.clock.clone()));
     let timeout = Duration::from_millis(limits.handshake_timeout_ms);
     let spawn = env.spawn.clone();
-    let handshake_slots = EvictingSlots::new(limits.handshakes_max());
+    let handshake_slots = LruConnectionSlots::new(limits.concurrent_handshakes_max());
     env.spawn.spawn(
         "transport.accept",
         Box::pin(async move {
             loop {
-                let (connection, Endpoints { peer: from, .. }) = tokio::select! {
+                let (connection, ConnectionAddresses { peer_address: from, .. }) = tokio::select! {
                     () = sender.closed() => return,
                     accepted = listener.accept() => match accepted {
                         Ok(accepted) => accepted,
@@ -81,9 +81,9 @@ pub(super) fn spawn_accept_loop(
                 // lock out new callers.
                 let slot = handshake_slots.acquire().await;
                 let handshake = async move {
-                    let outcome = handshake(connection, &tls, &from, &*admission, &limiter);
+                    let outcome = establish_connection(connection, &tls, &from, &*admission, &limiter);
                     let outcome =
-                        slot.evicted.run_until_cancelled(tokio::time::timeout(timeout, outcome)).await;
+                        slot.eviction_token.run_until_cancelled(tokio::time::timeout(timeout, outcome)).await;
                     drop(slot);
                     if let Some(Ok(Some(accepted))) = outcome {
                         // The receiver is dropped only at shutdown, so the error can be ignored.
@@ -99,18 +99,18 @@ pub(super) fn spawn_accept_loop(
 
 /// Runs the TLS handshake and applies the connection limits. Returns `None` if the connection must be
 /// dropped.
-async fn handshake(
+async fn establish_connection(
     connection: Box<dyn Connection>,
     tls: &NodeTls,
     from: &str,
-    admission: &dyn Admission,
+    admission: &dyn AdmissionPolicy,
     limiter: &ConnectionLimiter,
 ) -> Option<AcceptedConnection> {
-    let stream = match TlsAcceptor::from(tls.server()).accept(connection).await {
+    let stream = match TlsAcceptor::from(tls.server_config()).accept(connection).await {
         Ok(stream) => stream,
         // This is not worth a warning: load balancers and supervisors connect and disconnect to check that
         // the port is open.
-        Err(error) if is_disconnect(&error) => {
+        Err(error) if is_disconnect_error(&error) => {
             crate::debug!(from, %error, "a connection closed before its TLS handshake");
             return None;
         }
@@ -145,7 +145,7 @@ async fn handshake(
     Some(ClosableStream::new(stream, close, (PeerConnection { identity, buffer_account }, permit)))
 }
 
-fn is_disconnect(error: &io::Error) -> bool {
+fn is_disconnect_error(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof};
     matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe | NotConnected)
 }

@@ -70,7 +70,7 @@ impl Default for TransportLimits {
 
 impl TransportLimits {
     /// Returns the maximum number of concurrent TLS handshakes.
-    pub(super) fn handshakes_max(&self) -> usize {
+    pub(super) fn concurrent_handshakes_max(&self) -> usize {
         (self.connections_max / 8).clamp(16, 1_024)
     }
 

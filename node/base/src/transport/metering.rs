@@ -21,35 +21,37 @@ use super::buffers::{BufferAccount, BufferCharge};
 const MESSAGE_PREFIX_BYTES: usize = 5;
 /// The smallest response frame that counts toward a connection's buffer limit, in bytes. Tracking a frame
 /// costs an allocation, which is not worth it for smaller frames.
-const CHARGED_BYTES_MIN: usize = 4 << 10;
+const METERED_FRAME_BYTES_MIN: usize = 4 << 10;
 
 type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 
 /// Counts the buffer memory of one gRPC stream toward its connection's limit. Handlers can get the meter from
 /// the extensions of a client's request.
-pub struct StreamMeter {
-    account: BufferAccount,
-    request_usage: Mutex<RequestUsage>,
+pub struct StreamBufferMeter {
+    buffer_account: BufferAccount,
+    request_usage: Mutex<RequestBufferUsage>,
 }
 
-struct RequestUsage {
+struct RequestBufferUsage {
     largest_message_charge: BufferCharge,
     /// The size of the most recent fully received request message, in bytes. If one data frame completed
     /// several messages, this is the size of the largest.
     latest_message_bytes: usize,
 }
 
-impl StreamMeter {
+impl StreamBufferMeter {
     /// Creates a meter for `request`, and stores it in the request's extensions. Wraps the request body so
     /// that it reports its message sizes to the meter.
-    pub(super) fn attach(account: BufferAccount, request: &mut Request<Body>) -> Arc<Self> {
-        let request_usage =
-            Mutex::new(RequestUsage { largest_message_charge: account.charge(0), latest_message_bytes: 0 });
-        let meter = Arc::new(Self { account, request_usage });
+    pub(super) fn attach_to_request(buffer_account: BufferAccount, request: &mut Request<Body>) -> Arc<Self> {
+        let request_usage = Mutex::new(RequestBufferUsage {
+            largest_message_charge: buffer_account.charge(0),
+            latest_message_bytes: 0,
+        });
+        let meter = Arc::new(Self { buffer_account, request_usage });
         let body = std::mem::take(request.body_mut());
         *request.body_mut() = Body::new(MeteredRequestBody {
             body,
-            boundaries: MessageBoundaryTracker::default(),
+            boundary_tracker: MessageBoundaryTracker::default(),
             meter: meter.clone(),
         });
         request.extensions_mut().insert(meter.clone());
@@ -58,8 +60,8 @@ impl StreamMeter {
 
     /// Counts the most recently decoded message toward the connection's memory usage until the returned guard
     /// is dropped. Keep the guard for as long as queued requests reference that message's buffer.
-    pub fn retain_latest_message(&self) -> BufferCharge {
-        self.account.charge(self.request_usage.lock().latest_message_bytes)
+    pub fn charge_latest_message(&self) -> BufferCharge {
+        self.buffer_account.charge(self.request_usage.lock().latest_message_bytes)
     }
 
     pub(super) async fn meter_response(&self, mut response: Response<Body>) -> Response<Body> {
@@ -68,7 +70,7 @@ impl StreamMeter {
             let mut body = MeteredResponseBody {
                 body,
                 prefetched_frame: None,
-                account: self.account.clone(),
+                buffer_account: self.buffer_account.clone(),
                 largest_frame_charge: None,
             };
             // HTTP/2 polls a body only when the client's flow-control window is open. Poll the first frame
@@ -95,7 +97,7 @@ struct MessageBoundaryTracker {
 
 impl MessageBoundaryTracker {
     /// Consumes `data`, and returns the size of the largest message that it completes, if any.
-    fn advance(&mut self, mut data: &[u8]) -> Option<usize> {
+    fn consume_bytes(&mut self, mut data: &[u8]) -> Option<usize> {
         let mut largest = None;
         while let [byte, ..] = data {
             let consumed = if self.received_bytes < MESSAGE_PREFIX_BYTES {
@@ -118,8 +120,8 @@ impl MessageBoundaryTracker {
 
 struct MeteredRequestBody {
     body: Body,
-    boundaries: MessageBoundaryTracker,
-    meter: Arc<StreamMeter>,
+    boundary_tracker: MessageBoundaryTracker,
+    meter: Arc<StreamBufferMeter>,
 }
 
 impl HttpBody for MeteredRequestBody {
@@ -131,7 +133,7 @@ impl HttpBody for MeteredRequestBody {
         if let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(data) = frame.data_ref()
         {
-            let completed = self.boundaries.advance(data);
+            let completed = self.boundary_tracker.consume_bytes(data);
             let mut received = self.meter.request_usage.lock();
             received.latest_message_bytes = completed.unwrap_or(received.latest_message_bytes);
             // Count an incomplete message too, so that a client cannot use uncharged memory by never
@@ -140,7 +142,7 @@ impl HttpBody for MeteredRequestBody {
                 .largest_message_charge
                 .bytes()
                 .max(received.latest_message_bytes)
-                .max(self.boundaries.received_bytes);
+                .max(self.boundary_tracker.received_bytes);
             received.largest_message_charge.resize(largest);
         }
         polled
@@ -157,35 +159,35 @@ impl HttpBody for MeteredRequestBody {
 
 struct MeteredResponseBody {
     body: Body,
-    /// The first frame, if `StreamMeter::meter_response` has already polled it.
+    /// The first frame, if `StreamBufferMeter::meter_response` has already polled it.
     prefetched_frame: Option<NextFrame>,
-    account: BufferAccount,
+    buffer_account: BufferAccount,
     largest_frame_charge: Option<Arc<BufferCharge>>,
 }
 
 /// Response data that counts toward its connection's memory usage for as long as HTTP/2 buffers it, even
 /// after the response body has ended.
-struct ChargedData {
+struct MeteredResponseData {
     data: Bytes,
     _charge: Arc<BufferCharge>,
 }
 
-impl AsRef<[u8]> for ChargedData {
+impl AsRef<[u8]> for MeteredResponseData {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
 }
 
 impl MeteredResponseBody {
-    fn charge(&mut self, data: Bytes) -> Bytes {
-        if data.len() < CHARGED_BYTES_MIN {
+    fn meter_data(&mut self, data: Bytes) -> Bytes {
+        if data.len() < METERED_FRAME_BYTES_MIN {
             return data;
         }
         // Frames share one charge, for the largest size so far. A larger frame gets a new charge.
         self.largest_frame_charge.take_if(|charge| charge.bytes() < data.len());
         let charge =
-            self.largest_frame_charge.get_or_insert_with(|| Arc::new(self.account.charge(data.len())));
-        Bytes::from_owner(ChargedData { data, _charge: charge.clone() })
+            self.largest_frame_charge.get_or_insert_with(|| Arc::new(self.buffer_account.charge(data.len())));
+        Bytes::from_owner(MeteredResponseData { data, _charge: charge.clone() })
     }
 }
 
@@ -198,7 +200,7 @@ impl HttpBody for MeteredResponseBody {
             Some(frame) => Poll::Ready(frame),
             None => Pin::new(&mut self.body)
                 .poll_frame(cx)
-                .map_ok(|frame| frame.map_data(|data| self.charge(data))),
+                .map_ok(|frame| frame.map_data(|data| self.meter_data(data))),
         }
     }
 
@@ -222,7 +224,7 @@ mod tests {
             let encode = |(flag, length): &(u8, u32)| [&[*flag][..], &length.to_be_bytes(), &vec![7; *length as usize]].concat();
             let stream: Vec<u8> = messages.iter().flat_map(encode).collect();
             let mut framing = MessageBoundaryTracker::default();
-            let largest = stream.chunks(piece).filter_map(|data| framing.advance(data)).max();
+            let largest = stream.chunks(piece).filter_map(|data| framing.consume_bytes(data)).max();
             prop_assert_eq!(largest, messages.iter().map(|message| encode(message).len()).max());
             prop_assert_eq!(framing.received_bytes, 0);
         }

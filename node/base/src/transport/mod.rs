@@ -18,16 +18,16 @@ mod server;
 mod slots;
 mod startup;
 
-pub use admission::Admission;
-pub use admission::RemovedNodes;
+pub use admission::AdmissionPolicy;
+pub use admission::NodeRemovalCheck;
 pub use buffers::BufferCharge;
-pub use buffers::{BufferAccount, ClientBuffers};
+pub use buffers::{BufferAccount, ClientBufferBudget};
 pub use channels::{PeerChannels, PeerExpectation, PeerRoutes, TlsChannels};
 pub use incoming::PeerConnection;
 pub use limits::TransportLimits;
-pub use metering::StreamMeter;
+pub use metering::StreamBufferMeter;
 pub use server::{SharedListener, TransportError, serve, serve_while, serve_with_admission};
-pub use slots::{ConnectionSlot, EvictingSlots};
+pub use slots::{ConnectionSlot, LruConnectionSlots};
 pub use startup::startup_routes;
 
 pub use crate::security::PeerIdentity;
@@ -36,3 +36,8 @@ pub use crate::security::PeerIdentity;
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {self::server::serve_members, self::startup::while_starting};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::admission::Admission;

@@ -11,7 +11,7 @@ use crate::status::Failure;
 
 /// How long to keep reading and discarding the body of a rejected request. The limit is needed because a
 /// streaming request may never end by itself.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+const BODY_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the error response for `failure` immediately, and reads and discards the request body in the
 /// background.
@@ -25,7 +25,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) fn reject_request(mut request: Body, failure: Failure, spawn: &dyn Spawn) -> Response<Body> {
     let drain = async move {
         let frames = async { while let Some(Ok(_)) = request.frame().await {} };
-        let _ = tokio::time::timeout(DRAIN_TIMEOUT, frames).await;
+        let _ = tokio::time::timeout(BODY_DRAIN_TIMEOUT, frames).await;
     };
     spawn.spawn("transport.drain", Box::pin(drain));
     failure.into_status().into_http()

@@ -11,16 +11,16 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
-use super::admission::{Admission, AdmitAll};
+use super::admission::{AdmissionPolicy, AdmitAll};
 use super::guard::AuthorizationLayer;
 use super::incoming::spawn_accept_loop;
 use super::limits::TransportLimits;
-use crate::env::{Connection, Endpoints, Environment, Listener};
+use crate::env::{Connection, ConnectionAddresses, Environment, Listener};
 use crate::security::NodeTls;
 
 /// The number of HTTP/2 stream errors over a connection's lifetime after which the connection is closed. The
 /// value is hyper's default, which must be set explicitly because tonic disables the limit.
-const STREAM_ERRORS_MAX: usize = 1_024;
+const STREAM_ERRORS_PER_CONNECTION_MAX: usize = 1_024;
 
 /// The error that is returned when the gRPC server fails and stops serving.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +42,7 @@ impl SharedListener {
 
 #[async_trait]
 impl Listener for SharedListener {
-    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, Endpoints)> {
+    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, ConnectionAddresses)> {
         self.0.lock().await.accept().await
     }
 
@@ -100,16 +100,19 @@ pub async fn serve_with_admission(
     routes: Routes,
     limits: &TransportLimits,
     env: &Environment,
-    admission: Arc<dyn Admission>,
+    admission_policy: Arc<dyn AdmissionPolicy>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), TransportError> {
-    let incoming = ReceiverStream::new(spawn_accept_loop(listener, tls, limits, env, admission.clone()));
+    let incoming =
+        ReceiverStream::new(spawn_accept_loop(listener, tls, limits, env, admission_policy.clone()));
     let mut server = Server::builder()
-        .layer(AuthorizationLayer { admission, spawn: env.spawn.clone() })
+        .layer(AuthorizationLayer { admission_policy, spawner: env.spawn.clone() })
         .max_concurrent_streams(limits.streams_per_connection_max)
         .http2_max_header_list_size(limits.header_list_bytes_max)
         .http2_max_pending_accept_reset_streams(Some(limits.pending_resets_max))
-        .http2_max_local_error_reset_streams(Some(STREAM_ERRORS_MAX.max(limits.pending_resets_max)))
+        .http2_max_local_error_reset_streams(Some(
+            STREAM_ERRORS_PER_CONNECTION_MAX.max(limits.pending_resets_max),
+        ))
         .initial_stream_window_size(limits.stream_window_bytes)
         .initial_connection_window_size(limits.connection_window_bytes)
         .http2_keepalive_interval(Some(Duration::from_millis(limits.keepalive_interval_ms)))
@@ -130,7 +133,7 @@ pub async fn serve_members(
     routes: Routes,
     limits: &TransportLimits,
     env: &Environment,
-    admission: Arc<dyn Admission>,
+    admission: Arc<dyn AdmissionPolicy>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), TransportError> {
     serve_with_admission(listener, tls, routes, limits, env, admission, shutdown).await

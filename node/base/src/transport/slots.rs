@@ -17,55 +17,59 @@ const EVICTION_DELAY: Duration = Duration::from_millis(2);
 
 /// A limit on the number of open connections. At the limit, a new connection closes the one that has been
 /// idle the longest.
-pub struct EvictingSlots {
+pub struct LruConnectionSlots {
     capacity: usize,
     /// The token that closes each open connection, keyed by the sequence number of the connection's last
     /// activity. The first entry has been idle the longest.
-    holders: Mutex<BTreeMap<u64, CancellationToken>>,
+    eviction_tokens_by_activity: Mutex<BTreeMap<u64, CancellationToken>>,
     next_activity_seq: AtomicU64,
 }
 
 /// A guard that counts one connection toward the limit, until the guard is dropped or the connection is
 /// evicted.
 pub struct ConnectionSlot {
-    slots: Arc<EvictingSlots>,
+    slots: Arc<LruConnectionSlots>,
     /// The slot's key in `LruConnectionSlots::eviction_tokens_by_activity`. It changes only while that map is
     /// locked.
     last_activity_seq: AtomicU64,
     /// A token that is canceled when a newer connection takes this slot. The slot's owner must then close its
     /// connection.
-    pub evicted: CancellationToken,
+    pub eviction_token: CancellationToken,
 }
 
-impl EvictingSlots {
+impl LruConnectionSlots {
     /// Creates `capacity` free connection slots.
     pub fn new(capacity: usize) -> Arc<Self> {
-        Arc::new(Self { capacity, holders: Mutex::default(), next_activity_seq: AtomicU64::new(0) })
+        Arc::new(Self {
+            capacity,
+            eviction_tokens_by_activity: Mutex::default(),
+            next_activity_seq: AtomicU64::new(0),
+        })
     }
 
     /// Acquires a slot for a new connection. If all slots are still taken after a short wait, evicts the
     /// connection that has been idle the longest.
     pub async fn acquire(self: &Arc<Self>) -> ConnectionSlot {
-        if self.holders.lock().len() >= self.capacity {
+        if self.eviction_tokens_by_activity.lock().len() >= self.capacity {
             tokio::time::sleep(EVICTION_DELAY).await;
         }
-        let mut holders = self.holders.lock();
+        let mut holders = self.eviction_tokens_by_activity.lock();
         if holders.len() >= self.capacity
             && let Some((_, longest_idle)) = holders.pop_first()
         {
             longest_idle.cancel();
         }
         let activity = self.next_activity_seq.fetch_add(1, Ordering::Relaxed);
-        let evicted = CancellationToken::new();
-        holders.insert(activity, evicted.clone());
-        ConnectionSlot { slots: self.clone(), last_activity_seq: activity.into(), evicted }
+        let eviction_token = CancellationToken::new();
+        holders.insert(activity, eviction_token.clone());
+        ConnectionSlot { slots: self.clone(), last_activity_seq: activity.into(), eviction_token }
     }
 }
 
 impl ConnectionSlot {
     /// Marks this slot as the most recently active, so that it is evicted last.
-    pub fn touch(&self) {
-        let mut holders = self.slots.holders.lock();
+    pub fn mark_active(&self) {
+        let mut holders = self.slots.eviction_tokens_by_activity.lock();
         let activity = self.slots.next_activity_seq.fetch_add(1, Ordering::Relaxed);
         // An evicted slot is no longer in the map, and must not be inserted again.
         if let Some(evicted) = holders.remove(&self.last_activity_seq.swap(activity, Ordering::Relaxed)) {
@@ -76,7 +80,7 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.slots.holders.lock().remove(self.last_activity_seq.get_mut());
+        self.slots.eviction_tokens_by_activity.lock().remove(self.last_activity_seq.get_mut());
     }
 }
 
@@ -86,13 +90,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn evicts_longest_idle_holder_only_when_full() {
-        let slots = EvictingSlots::new(2);
+        let slots = LruConnectionSlots::new(2);
         let busy = slots.acquire().await;
         drop(slots.acquire().await);
         let idle = slots.acquire().await;
-        busy.touch();
-        assert!(!idle.evicted.is_cancelled());
+        busy.mark_active();
+        assert!(!idle.eviction_token.is_cancelled());
         let newcomer = slots.acquire().await;
-        assert_eq!([busy, idle, newcomer].map(|slot| slot.evicted.is_cancelled()), [false, true, false]);
+        assert_eq!(
+            [busy, idle, newcomer].map(|slot| slot.eviction_token.is_cancelled()),
+            [false, true, false]
+        );
     }
 }

@@ -7,7 +7,7 @@ use sojourn_service::coordinator::{self, ReadOptions, ReceiptWait, WriteOptions}
 use sojourn_storage::engine::Durability;
 
 /// The maximum number of attribute names that a read may select.
-const READ_ATTRIBUTES_MAX: usize = 64;
+const SELECTED_ATTRIBUTES_PER_READ_MAX: usize = 64;
 
 /// Decodes the options of a write request.
 ///
@@ -31,16 +31,17 @@ pub(crate) fn decode_write_options(message: Option<pb::WriteOptions>) -> Result<
 /// selected.
 pub(crate) fn decode_read_options(message: Option<pb::ReadOptions>) -> Result<ReadOptions, Failure> {
     let message = message.unwrap_or_default();
-    if message.attributes.len() > READ_ATTRIBUTES_MAX {
-        let allowed =
-            format!("a list of at most {READ_ATTRIBUTES_MAX} names, or empty to return all attributes");
+    if message.attributes.len() > SELECTED_ATTRIBUTES_PER_READ_MAX {
+        let allowed = format!(
+            "a list of at most {SELECTED_ATTRIBUTES_PER_READ_MAX} names, or empty to return all attributes"
+        );
         return Err(Failure::invalid_field("options.attributes", &allowed));
     }
     Ok(ReadOptions {
         attributes: message.attributes,
         login_level_min: message.login_level_min,
         login_age_ms_max: message.login_age_ms_max,
-        touch: message.touch,
+        touch_session: message.touch,
         consistency: decode_read_consistency(message.consistency)?,
         causal_token: message.causal_token,
         revocations_staleness_ms_max: message.revocations_staleness_ms_max,
@@ -56,8 +57,8 @@ pub(crate) fn decode_receipt_wait(message: Option<pb::ReceiptWait>) -> ReceiptWa
 /// Decodes a write's consistency level. Returns `None` if it is unspecified, so that the namespace's policy
 /// applies.
 fn decode_write_consistency(number: i32) -> Result<Option<Consistency>, Failure> {
-    decode_level(number, coordinator::consistency_from_number)
-        .ok_or_else(|| unknown_level_error(Reason::UnknownConsistency, "consistency", number, "0 to 4"))
+    decode_enum_value(number, coordinator::consistency_from_number)
+        .ok_or_else(|| unknown_enum_value_error(Reason::UnknownConsistency, "consistency", number, "0 to 4"))
 }
 
 /// Decodes a read's consistency level. Returns `None` if it is unspecified, so that the namespace's policy
@@ -76,17 +77,17 @@ pub(crate) fn decode_read_consistency(number: i32) -> Result<Option<Consistency>
 /// Decodes a write's durability level. Returns `None` if it is unspecified, so that the namespace's policy
 /// applies.
 fn decode_durability(number: i32) -> Result<Option<Durability>, Failure> {
-    decode_level(number, coordinator::durability_from_number)
-        .ok_or_else(|| unknown_level_error(Reason::UnknownDurability, "durability", number, "0 to 2"))
+    decode_enum_value(number, coordinator::durability_from_number)
+        .ok_or_else(|| unknown_enum_value_error(Reason::UnknownDurability, "durability", number, "0 to 2"))
 }
 
 /// Decodes a protobuf enum value with `lookup`. Returns `Some(None)` for 0 (unspecified), and `None` for an
 /// unknown value.
-fn decode_level<T>(number: i32, lookup: impl Fn(u64) -> Option<T>) -> Option<Option<T>> {
+fn decode_enum_value<T>(number: i32, lookup: impl Fn(u64) -> Option<T>) -> Option<Option<T>> {
     if number == 0 { Some(None) } else { u64::try_from(number).ok().and_then(lookup).map(Some) }
 }
 
-fn unknown_level_error(reason: Reason, field: &str, number: i32, allowed: &str) -> Failure {
+fn unknown_enum_value_error(reason: Reason, field: &str, number: i32, allowed: &str) -> Failure {
     let field = format!("options.{field}");
     let message = format!("{field} has the unknown value {number}; valid values are {allowed}");
     Failure::new(reason, message).with("field", field).with("actual", number).with("allowed", allowed)

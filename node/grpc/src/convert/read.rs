@@ -40,12 +40,12 @@ pub(crate) fn encode_get_response(read: ReadResult, key: &Key, replica_id: u32) 
         causal_token: read.causal_token,
         replica_id,
         id_replaced: read.id_replaced,
-        revocations_staleness: read.staleness.into_iter().map(encode_staleness).collect(),
+        revocations_staleness: read.staleness.into_iter().map(encode_region_staleness).collect(),
         answered_at_ms: read.answered_at_ms,
     }
 }
 
-pub(crate) fn encode_staleness(
+pub(crate) fn encode_region_staleness(
     RegionStaleness { region, staleness_ms }: RegionStaleness,
 ) -> pb::RegionStaleness {
     pb::RegionStaleness { region, staleness_ms }

@@ -7,19 +7,19 @@ use sojourn_model::session::SecretHash;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_service::coordinator::{
-    CreateSession, Operation, ReceiptQuery, RevokeSession, RotateSession, SessionChanges, TouchSession,
-    UpdateSession,
+    CreateSession, ReceiptQuery, RevokeSession, RotateSession, SessionChanges, SessionOperation,
+    TouchSession, UpdateSession,
 };
-use sojourn_service::service::{BatchRead, MalformedOperation, Request, RequestSource};
+use sojourn_service::service::{BatchRead, MalformedOperation, RequestSource, SessionRequest};
 
-use super::write::{decode_changes, decode_expectations};
+use super::write::{decode_changes, decode_preconditions};
 use super::{decode_read_options, decode_receipt_wait, decode_write_options};
 
 /// A gRPC request that has been converted to the request service's types.
 #[allow(clippy::large_enum_variant, reason = "it is matched at once, and a box would cost an allocation")]
 pub(crate) enum DecodedRequest {
-    Session(Request),
-    Batch(BatchRead),
+    SingleSession(SessionRequest),
+    BatchRead(BatchRead),
 }
 
 /// Returns a request's method and namespace. The namespace is moved out of the message, so that a `Permit`
@@ -41,49 +41,66 @@ pub(crate) fn take_method_and_namespace(call: &mut Call) -> (Method, String) {
 pub(crate) fn decode_request(call: Call, source: RequestSource) -> DecodedRequest {
     let (method, session_id, login, operation) = match call {
         Call::BatchGet(pb::BatchGetRequest { session_ids, options, .. }) => {
-            return DecodedRequest::Batch(BatchRead {
-                origin: source,
+            return DecodedRequest::BatchRead(BatchRead {
+                source,
                 session_ids,
-                options: decode_read_options(options),
+                read_options: decode_read_options(options),
             });
         }
         Call::Get(get) => (
             method_for_read(&get),
             get.session_id,
             None,
-            decode_read_options(get.options).map(Operation::Read),
+            decode_read_options(get.options).map(SessionOperation::Read),
         ),
         Call::Create(mut message) => {
             let id = std::mem::take(&mut message.adopted_session_id);
-            (Method::Create, id, login_change(message.changes.as_ref()), decode_create(message))
+            (
+                Method::Create,
+                id,
+                new_logged_in_state(message.changes.as_ref()),
+                decode_create_request(message),
+            )
         }
         Call::Update(mut message) => {
             let id = std::mem::take(&mut message.session_id);
-            (Method::Update, id, login_change(message.changes.as_ref()), decode_update(message))
+            (
+                Method::Update,
+                id,
+                new_logged_in_state(message.changes.as_ref()),
+                decode_update_request(message),
+            )
         }
         Call::Rotate(mut message) => {
             let id = std::mem::take(&mut message.session_id);
-            (Method::Rotate, id, login_change(message.changes.as_ref()), decode_rotate(message))
+            (
+                Method::Rotate,
+                id,
+                new_logged_in_state(message.changes.as_ref()),
+                decode_rotate_request(message),
+            )
         }
         Call::Touch(pb::TouchRequest { session_id, options, idle_timeout_ms, exact_deadline, .. }) => {
-            let touch = |options| Operation::Touch(TouchSession { idle_timeout_ms, exact_deadline, options });
+            let touch =
+                |options| SessionOperation::Touch(TouchSession { idle_timeout_ms, exact_deadline, options });
             (Method::Touch, session_id, None, decode_write_options(options).map(touch))
         }
         Call::Revoke(pb::RevokeRequest { session_id, reason, options, wait, .. }) => {
             let revoke = |options| {
-                Operation::Revoke(RevokeSession { reason, wait: decode_receipt_wait(wait), options })
+                SessionOperation::Revoke(RevokeSession { reason, wait: decode_receipt_wait(wait), options })
             };
             (Method::Revoke, session_id, None, decode_write_options(options).map(revoke))
         }
         Call::Receipt(pb::ReceiptRequest { session_id, token, wait, .. }) => {
-            let query = ReceiptQuery { token, wait: decode_receipt_wait(wait) };
-            (Method::Receipt, session_id, None, Ok(Operation::Receipt(query)))
+            let query = ReceiptQuery { token, regions_to_await: decode_receipt_wait(wait) };
+            (Method::Receipt, session_id, None, Ok(SessionOperation::GetReceipt(query)))
         }
     };
     // A malformed request is passed on instead of failing here, so that the service still limits, audits and
     // counts it.
-    let operation = operation.map_err(|failure| MalformedOperation { method, failure, login_change: login });
-    DecodedRequest::Session(Request { source, session_id, operation })
+    let operation =
+        operation.map_err(|failure| MalformedOperation { method, failure, new_logged_in_state: login });
+    DecodedRequest::SingleSession(SessionRequest { source, session_id, operation })
 }
 
 /// Returns the method under which a `Get` request is authorized. A read that extends the session's idle
@@ -94,12 +111,12 @@ fn method_for_read(get: &pb::GetRequest) -> Method {
 
 /// Returns `Some(true)` if the changes log a principal in, `Some(false)` if they log it out, and `None` if
 /// they leave the login unchanged.
-fn login_change(changes: Option<&pb::Changes>) -> Option<bool> {
+fn new_logged_in_state(changes: Option<&pb::Changes>) -> Option<bool> {
     Some(!changes?.set_auth.as_ref()?.principal.is_empty())
 }
 
-fn decode_create(message: pb::CreateRequest) -> Result<Operation, Failure> {
-    Ok(Operation::Create(CreateSession {
+fn decode_create_request(message: pb::CreateRequest) -> Result<SessionOperation, Failure> {
+    Ok(SessionOperation::Create(CreateSession {
         idle_timeout_ms: message.idle_timeout_ms,
         absolute_timeout_ms: message.absolute_timeout_ms,
         clamp_timeouts: message.clamp_timeouts,
@@ -110,30 +127,30 @@ fn decode_create(message: pb::CreateRequest) -> Result<Operation, Failure> {
     }))
 }
 
-fn decode_update(message: pb::UpdateRequest) -> Result<Operation, Failure> {
+fn decode_update_request(message: pb::UpdateRequest) -> Result<SessionOperation, Failure> {
     let pb::UpdateRequest { touch, idle_timeout_ms, exact_deadline, .. } = message;
     let requested = message.changes.unwrap_or_default();
     if !touch && idle_timeout_ms.is_none() && requested == pb::Changes::default() {
         return Err(Failure::invalid_field("changes", "non-empty unless touch is true"));
     }
     let SessionChanges { changes, device } = decode_changes(&requested)?;
-    let expected = decode_expectations(&message.expected_here)?;
+    let expected = decode_preconditions(&message.expected_here)?;
     let update = Update { changes, touch, idle_timeout_ms, exact_deadline, expected };
     let mut request = UpdateSession::new(update, decode_write_options(message.options)?);
-    request.device = device;
+    request.device_name = device;
     request.return_session = message.return_session;
-    Ok(Operation::Update(request))
+    Ok(SessionOperation::Update(request))
 }
 
-fn decode_rotate(message: pb::RotateRequest) -> Result<Operation, Failure> {
-    Ok(Operation::Rotate(RotateSession {
+fn decode_rotate_request(message: pb::RotateRequest) -> Result<SessionOperation, Failure> {
+    Ok(SessionOperation::Rotate(RotateSession {
         options: decode_write_options(message.options)?,
         // A placeholder: the service derives the new ID on the node that stores the session.
-        new_id: SecretHash::FIRST,
+        new_id: SecretHash::ORIGINAL_ID,
         grace_ms: message.grace_ms.map(u64::from),
         changes: decode_changes(&message.changes.unwrap_or_default())?,
         touch: message.touch,
         return_session: message.return_session,
-        revoke_if_replaced: message.end_if_replaced,
+        revoke_if_id_replaced: message.end_if_replaced,
     }))
 }

@@ -5,8 +5,8 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::batch_get_result::Outcome as BatchOutcome;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
-use sojourn_service::coordinator::{Outcome, RevokeResult, WriteResult};
-use sojourn_service::service::Response;
+use sojourn_service::coordinator::{OperationOutcome, RevokeResult, WriteResult};
+use sojourn_service::service::SessionResponse;
 
 use super::read::{encode_get_response, encode_receipt, encode_session_with_key};
 
@@ -14,56 +14,65 @@ pub(crate) fn error_reply(failure: Failure) -> Reply {
     Reply::Error(failure.into_error())
 }
 
-pub(crate) fn encode_reply(response: Response) -> Reply {
-    let Response { key, replica_id, .. } = response;
-    encode_reply_with(response, |read| Reply::Get(encode_get_response(read, &key, replica_id)), |reply| reply)
+pub(crate) fn encode_reply(response: SessionResponse) -> Reply {
+    let SessionResponse { session_key, replica_id, .. } = response;
+    encode_reply_unless_read(
+        response,
+        |read| Reply::Get(encode_get_response(read, &session_key, replica_id)),
+        |reply| reply,
+    )
 }
 
 /// Passes a read result to `on_read` without encoding it. Any other response is encoded and passed to
 /// `on_reply`.
-pub(crate) fn encode_reply_with<R, T>(
-    Response { outcome, key, replica_id, session_id }: Response<R>,
+pub(crate) fn encode_reply_unless_read<R, T>(
+    SessionResponse { outcome, session_key, replica_id, new_session_id }: SessionResponse<R>,
     on_read: impl FnOnce(R) -> T,
     on_reply: impl FnOnce(Reply) -> T,
 ) -> T {
-    let shown = |session: Option<_>| session.map(|live| encode_session_with_key(live, &key));
+    let encode_optional_session =
+        |session: Option<_>| session.map(|live| encode_session_with_key(live, &session_key));
     on_reply(match outcome {
-        Outcome::Read(read) => return on_read(read),
-        Outcome::Created(WriteResult { session, causal_token, .. }) => Reply::Create(pb::CreateResponse {
-            session_id,
-            session: shown(session),
-            causal_token,
-            replica_id,
-        }),
-        Outcome::Updated(WriteResult { session, causal_token, expires_after_ms, .. }) => {
+        OperationOutcome::Read(read) => return on_read(read),
+        OperationOutcome::Created(WriteResult { session, causal_token, .. }) => {
+            Reply::Create(pb::CreateResponse {
+                session_id: new_session_id,
+                session: encode_optional_session(session),
+                causal_token,
+                replica_id,
+            })
+        }
+        OperationOutcome::Updated(WriteResult { session, causal_token, expires_after_ms, .. }) => {
             Reply::Update(pb::UpdateResponse {
-                session: shown(session),
+                session: encode_optional_session(session),
                 causal_token,
                 replica_id,
                 expires_after_ms,
             })
         }
-        Outcome::Touched(WriteResult { causal_token, expires_at_ms, expires_after_ms, .. }) => {
+        OperationOutcome::Touched(WriteResult { causal_token, expires_at_ms, expires_after_ms, .. }) => {
             Reply::Touch(pb::TouchResponse { expires_at_ms, causal_token, replica_id, expires_after_ms })
         }
-        Outcome::Rotated(WriteResult { session, causal_token, .. }) => Reply::Rotate(pb::RotateResponse {
-            session_id,
-            session: shown(session),
-            causal_token,
-            replica_id,
-        }),
-        Outcome::Revoked(RevokeResult { revoked_at_ms, reason, causal_token, receipt: applied }) => {
+        OperationOutcome::Rotated(WriteResult { session, causal_token, .. }) => {
+            Reply::Rotate(pb::RotateResponse {
+                session_id: new_session_id,
+                session: encode_optional_session(session),
+                causal_token,
+                replica_id,
+            })
+        }
+        OperationOutcome::Revoked(RevokeResult { revoked_at_ms, reason, causal_token, receipt: applied }) => {
             let receipt = Some(encode_receipt(applied));
             Reply::Revoke(pb::RevokeResponse { revoked_at_ms, reason, causal_token, replica_id, receipt })
         }
-        Outcome::Receipt(applied) => {
+        OperationOutcome::Receipt(applied) => {
             Reply::Receipt(pb::ReceiptResponse { receipt: Some(encode_receipt(applied)) })
         }
     })
 }
 
 /// Encodes the results of a `BatchGet`. Results that do not fit into one message are replaced by errors.
-pub(crate) fn encode_batch_reply(results: Vec<Result<Response, Failure>>, bytes_max: usize) -> Reply {
+pub(crate) fn encode_batch_reply(results: Vec<Result<SessionResponse, Failure>>, bytes_max: usize) -> Reply {
     // Reserve half of the message for the errors that replace results which do not fit.
     let mut remaining_bytes = bytes_max / 2;
     let results = results.into_iter().map(|result| {

@@ -125,7 +125,7 @@ fn forwarded_request_equals_original() {
     for call in sample_requests() {
         let mut received = call.clone();
         let (_, namespace) = take_method_and_namespace(&mut received);
-        let DecodedRequest::Session(decoded) = decode_request(received, RequestSource::Client) else {
+        let DecodedRequest::SingleSession(decoded) = decode_request(received, RequestSource::Client) else {
             panic!("a batch")
         };
         let Ok(operation) = &decoded.operation else { panic!("malformed: {call:?}") };

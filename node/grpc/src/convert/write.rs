@@ -13,7 +13,7 @@ use sojourn_proto::session::v1 as pb;
 use sojourn_service::coordinator::SessionChanges;
 
 /// The maximum number of preconditions (`expected_here`) in one update.
-const EXPECTATIONS_MAX: usize = 64;
+const PRECONDITIONS_PER_UPDATE_MAX: usize = 64;
 
 /// Decodes and validates the session changes in a request.
 ///
@@ -38,7 +38,7 @@ pub(crate) fn decode_changes(message: &pb::Changes) -> Result<SessionChanges, Fa
     Ok(SessionChanges { changes, device: message.device.clone() })
 }
 
-fn decode_name(field: &str, name: &str) -> Result<Name, Failure> {
+fn decode_nonempty_name(field: &str, name: &str) -> Result<Name, Failure> {
     if name.is_empty() { Err(Failure::invalid_field(field, "a non-empty name")) } else { Ok(Arc::from(name)) }
 }
 
@@ -46,22 +46,23 @@ fn decode_name(field: &str, name: &str) -> Result<Name, Failure> {
 ///
 /// # Errors
 /// Fails if there are too many preconditions, if a name is repeated, or if a precondition is malformed.
-pub(crate) fn decode_expectations(messages: &[pb::Expectation]) -> Result<Vec<Expectation>, Failure> {
-    const FIELD: &str = "expected_here";
-    if messages.len() > EXPECTATIONS_MAX {
-        let allowed = format!("a list of at most {EXPECTATIONS_MAX} expectations");
-        return Err(Failure::invalid_field(FIELD, &allowed).with("actual", messages.len()));
+pub(crate) fn decode_preconditions(messages: &[pb::Expectation]) -> Result<Vec<Expectation>, Failure> {
+    const REQUEST_FIELD_PATH: &str = "expected_here";
+    if messages.len() > PRECONDITIONS_PER_UPDATE_MAX {
+        let allowed = format!("a list of at most {PRECONDITIONS_PER_UPDATE_MAX} expectations");
+        return Err(Failure::invalid_field(REQUEST_FIELD_PATH, &allowed).with("actual", messages.len()));
     }
     let mut seen = BTreeSet::new();
     if let Some(duplicate) = messages.iter().find(|expected| !seen.insert(&expected.name)) {
-        return Err(Failure::invalid_field(FIELD, "free of duplicate names").with("name", &duplicate.name));
+        return Err(Failure::invalid_field(REQUEST_FIELD_PATH, "free of duplicate names")
+            .with("name", &duplicate.name));
     }
     let decode_one = |pb::Expectation { name: key, value: expected_value }: &pb::Expectation| {
         let value = expected_value
             .as_ref()
-            .map(|expected_value| decode_value(FIELD, key, expected_value))
+            .map(|expected_value| decode_value(REQUEST_FIELD_PATH, key, expected_value))
             .transpose()?;
-        Ok(Expectation { name: decode_name(FIELD, key)?, value })
+        Ok(Expectation { name: decode_nonempty_name(REQUEST_FIELD_PATH, key)?, value })
     };
     messages.iter().map(decode_one).collect()
 }
@@ -69,7 +70,7 @@ pub(crate) fn decode_expectations(messages: &[pb::Expectation]) -> Result<Vec<Ex
 fn decode_attribute((key, message): (&String, &pb::Value)) -> Result<(Name, Value), Failure> {
     let field = "changes.set_attributes";
     let value = decode_value(field, key, message)?;
-    Ok((decode_name(field, key)?, value))
+    Ok((decode_nonempty_name(field, key)?, value))
 }
 
 fn decode_value(field: &str, key: &str, value: &pb::Value) -> Result<Value, Failure> {
@@ -95,31 +96,30 @@ fn decode_value(field: &str, key: &str, value: &pb::Value) -> Result<Value, Fail
 
 fn decode_removed_attributes(names: &[String]) -> Result<Vec<Name>, Failure> {
     let distinct: BTreeSet<&String> = names.iter().collect();
-    distinct.into_iter().map(|key| decode_name("changes.remove_attributes", key)).collect()
+    distinct.into_iter().map(|key| decode_nonempty_name("changes.remove_attributes", key)).collect()
 }
 
 fn decode_counter((key, amount): (&String, &i64)) -> Result<(Name, i64), Failure> {
-    Ok((decode_name("changes.add_counters", key)?, *amount))
+    Ok((decode_nonempty_name("changes.add_counters", key)?, *amount))
 }
 
 fn decode_set_changes(messages: &[pb::SetChange]) -> Result<Vec<SetChange>, Failure> {
-    const FIELD: &str = "changes.change_sets";
+    const REQUEST_FIELD_PATH: &str = "changes.change_sets";
     let mut seen = BTreeSet::new();
     let mut changes = Vec::with_capacity(messages.len());
     for message in messages {
         if !seen.insert(&message.name) {
-            return Err(
-                Failure::invalid_field(FIELD, "free of duplicate set names").with("name", &message.name)
-            );
+            return Err(Failure::invalid_field(REQUEST_FIELD_PATH, "free of duplicate set names")
+                .with("name", &message.name));
         }
         let add: BTreeSet<&Bytes> = message.add.iter().collect();
         let remove: BTreeSet<&Bytes> = message.remove.iter().collect();
         if !add.is_disjoint(&remove) {
             let allowed = "free of members that are both added and removed";
-            return Err(Failure::invalid_field(FIELD, allowed).with("name", &message.name));
+            return Err(Failure::invalid_field(REQUEST_FIELD_PATH, allowed).with("name", &message.name));
         }
         changes.push(SetChange {
-            name: decode_name(FIELD, &message.name)?,
+            name: decode_nonempty_name(REQUEST_FIELD_PATH, &message.name)?,
             add: add.into_iter().cloned().collect(),
             remove: remove.into_iter().cloned().collect(),
         });

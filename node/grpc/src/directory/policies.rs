@@ -6,16 +6,16 @@ use sojourn_proto::directory::v1 as pb;
 use sojourn_service::coordinator::Deadline;
 
 use crate::convert;
-use crate::handler::Handler;
+use crate::handler::RequestHandler;
 use crate::status::Failure;
 
 /// The page size of `ListPolicies` if the request does not set one.
-const PAGE_SIZE_DEFAULT: u32 = 100;
+const POLICIES_PER_PAGE_DEFAULT: u32 = 100;
 
 /// The maximum page size of `ListPolicies`.
-const PAGE_SIZE_MAX: u32 = 1_000;
+const POLICIES_PER_PAGE_MAX: u32 = 1_000;
 
-impl Handler {
+impl RequestHandler {
     pub(super) async fn get_policy(
         &self,
         request: pb::GetPolicyRequest,
@@ -36,7 +36,7 @@ impl Handler {
         Ok(pb::SetPolicyResponse { policy: Some(encode_policy(&policy)), replica_id: self.replica_id() })
     }
 
-    pub(super) async fn end_namespace(
+    pub(super) async fn revoke_namespace(
         &self,
         request: pb::EndNamespaceRequest,
         deadline: Deadline,
@@ -54,8 +54,8 @@ impl Handler {
         _: Deadline,
     ) -> Result<pb::ListPoliciesResponse, Failure> {
         let policies_max = match request.policies_max {
-            0 => PAGE_SIZE_DEFAULT,
-            requested @ 1..=PAGE_SIZE_MAX => requested,
+            0 => POLICIES_PER_PAGE_DEFAULT,
+            requested @ 1..=POLICIES_PER_PAGE_MAX => requested,
             _ => return Err(Failure::invalid_field("policies_max", "0 to 1000")),
         };
         let after = decode_page_token(&request.page_token)?;
@@ -101,9 +101,9 @@ fn decode_policy(preset: &str, overrides: pb::Policy) -> Result<Policy, Failure>
         ("on_sessions_max", overrides.refuse_beyond_sessions_max.map(u64::from)),
         ("adopted_ids_allowed", overrides.adopted_ids_allowed.map(u64::from)),
         ("tighten_at_once", overrides.tighten_at_once.map(u64::from)),
-        ("write_consistency", overrides.write_consistency.map(level_from_proto)),
-        ("read_consistency", overrides.read_consistency.map(level_from_proto)),
-        ("durability", overrides.durability.map(level_from_proto)),
+        ("write_consistency", overrides.write_consistency.map(proto_enum_to_policy_value)),
+        ("read_consistency", overrides.read_consistency.map(proto_enum_to_policy_value)),
+        ("durability", overrides.durability.map(proto_enum_to_policy_value)),
     ];
     if let Some(number) = overrides.read_consistency {
         convert::decode_read_consistency(number)?;
@@ -126,18 +126,18 @@ fn encode_policy(policy: &Policy) -> pb::Policy {
         refuse_beyond_sessions_max: policy.on_sessions_max.map(|on| on == 1),
         adopted_ids_allowed: policy.adopted_ids_allowed.map(|allowed| allowed == 1),
         tighten_at_once: policy.tighten_at_once.map(|tighten| tighten == 1),
-        write_consistency: policy.write_consistency.and_then(level_to_proto),
-        read_consistency: policy.read_consistency.and_then(level_to_proto),
-        durability: policy.durability.and_then(level_to_proto),
+        write_consistency: policy.write_consistency.and_then(policy_value_to_proto_enum),
+        read_consistency: policy.read_consistency.and_then(policy_value_to_proto_enum),
+        durability: policy.durability.and_then(policy_value_to_proto_enum),
     }
 }
 
 /// Converts a consistency or durability level from its protobuf enum value to its number in a policy. A
 /// negative value becomes 0, which policy validation rejects.
-fn level_from_proto(number: i32) -> u64 {
+fn proto_enum_to_policy_value(number: i32) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }
 
-fn level_to_proto(level: u64) -> Option<i32> {
+fn policy_value_to_proto_enum(level: u64) -> Option<i32> {
     i32::try_from(level).ok()
 }

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use sojourn_model::session::Key;
 use sojourn_proto::directory::v1 as pb;
-use sojourn_service::coordinator::{Deadline, ListedSession, Outcome, PrincipalName, ReadOptions};
+use sojourn_service::coordinator::{Deadline, ListedSession, OperationOutcome, PrincipalName, ReadOptions};
 use sojourn_service::service::Permit;
 
 use crate::convert;
-use crate::handler::Handler;
+use crate::handler::RequestHandler;
 use crate::status::Failure;
 
-impl Handler {
+impl RequestHandler {
     pub(super) async fn list_sessions(
         &self,
         pb::ListSessionsRequest { namespace, principal }: pb::ListSessionsRequest,
@@ -21,13 +21,13 @@ impl Handler {
         Ok(pb::ListSessionsResponse { sessions: sessions.into_iter().map(encode_session_summary).collect() })
     }
 
-    pub(crate) async fn end_session(
+    pub(crate) async fn revoke_principal_session(
         &self,
         request: pb::EndSessionRequest,
         deadline: Deadline,
     ) -> Result<pb::EndSessionResponse, Failure> {
         let principal_name = PrincipalName { namespace: &request.namespace, principal: &request.principal };
-        principal_name.check()?;
+        principal_name.validate()?;
         let key = <[u8; 16]>::try_from(&request.session_ref[..]).map(Key);
         let key = key.map_err(|_| {
             Failure::invalid_field("session_ref", "a 16-byte session reference from ListSessions")
@@ -42,14 +42,14 @@ impl Handler {
         Ok(pb::EndSessionResponse { replica_id: self.replica_id(), receipt })
     }
 
-    pub(super) async fn end_all_sessions(
+    pub(super) async fn revoke_all_sessions(
         &self,
         permit: &Permit<'_>,
         request: pb::EndAllSessionsRequest,
         deadline: Deadline,
     ) -> Result<pb::EndAllSessionsResponse, Failure> {
         let principal_name = PrincipalName { namespace: &request.namespace, principal: &request.principal };
-        principal_name.check()?;
+        principal_name.validate()?;
         let kept_key = match &request.keep_session_id[..] {
             "" => None,
             id => Some(self.resolve_session_to_keep(permit, &request, id, deadline).await?),
@@ -62,7 +62,7 @@ impl Handler {
         Ok(pb::EndAllSessionsResponse { replica_id: self.replica_id(), receipt })
     }
 
-    pub(super) async fn principal_receipt(
+    pub(super) async fn get_principal_revocation_receipt(
         &self,
         request: pb::ReceiptRequest,
         deadline: Deadline,
@@ -84,9 +84,14 @@ impl Handler {
         let causal_token = request.options.as_ref().map(|options| options.causal_token.clone());
         let options =
             ReadOptions { causal_token: causal_token.unwrap_or_default(), ..ReadOptions::default() };
-        let response = self.service.read_admitted(permit, id.to_owned(), options, deadline).await?;
+        let response = self
+            .request_service
+            .read_session_in_admitted_request(permit, id.to_owned(), options, deadline)
+            .await?;
         match response.outcome {
-            Outcome::Read(read) if read.session.principal() == Some(&request.principal) => Ok(response.key),
+            OperationOutcome::Read(read) if read.session.principal() == Some(&request.principal) => {
+                Ok(response.session_key)
+            }
             _ => Err(Failure::invalid_field("keep_session_id", "the ID of a live session of this principal")),
         }
     }

@@ -6,18 +6,18 @@ use sojourn_proto::directory::v1 as pb;
 use sojourn_proto::directory::v1::directory_service_server::DirectoryService;
 use tonic::{Request, Response, Status};
 
-use super::super::handler::Handler;
+use super::super::handler::RequestHandler;
 use super::super::timeout;
-use crate::access::{FilterByGrants, RequiresGrant};
+use crate::access::{FilterNamespacesByGrants, RequiresGrant};
 use crate::status::Failure;
 
 /// The implementation of the gRPC `DirectoryService`.
 pub(crate) struct DirectoryServiceImpl {
-    handler: Arc<Handler>,
+    handler: Arc<RequestHandler>,
 }
 
 impl DirectoryServiceImpl {
-    pub(crate) fn new(handler: Arc<Handler>) -> Self {
+    pub(crate) fn new(handler: Arc<RequestHandler>) -> Self {
         Self { handler }
     }
 }
@@ -38,7 +38,7 @@ macro_rules! unary {
                 let permit = message.permit(&caller).map_err(Failure::into_status)?;
                 $(let $permit = &permit;)?
                 let serve = |deadline| self.handler.$handler($($permit,)? message, deadline);
-                let response = self.handler.service.execute(&permit, timeout, serve).await;
+                let response = self.handler.request_service.execute_request(&permit, timeout, serve).await;
                 response.map(|response| Response::new(response.filter_for_caller(&caller))).map_err(Failure::into_status)
             })*
         }
@@ -47,10 +47,10 @@ macro_rules! unary {
 
 unary! {
     list_sessions: ListSessionsRequest -> ListSessionsResponse by list_sessions;
-    end_session: EndSessionRequest -> EndSessionResponse by end_session;
-    end_all_sessions: EndAllSessionsRequest -> EndAllSessionsResponse by end_all_sessions with permit;
-    end_namespace: EndNamespaceRequest -> EndNamespaceResponse by end_namespace;
-    receipt: ReceiptRequest -> ReceiptResponse by principal_receipt;
+    end_session: EndSessionRequest -> EndSessionResponse by revoke_principal_session;
+    end_all_sessions: EndAllSessionsRequest -> EndAllSessionsResponse by revoke_all_sessions with permit;
+    end_namespace: EndNamespaceRequest -> EndNamespaceResponse by revoke_namespace;
+    receipt: ReceiptRequest -> ReceiptResponse by get_principal_revocation_receipt;
     get_policy: GetPolicyRequest -> GetPolicyResponse by get_policy;
     set_policy: SetPolicyRequest -> SetPolicyResponse by set_policy;
     list_policies: ListPoliciesRequest -> ListPoliciesResponse by list_policies;

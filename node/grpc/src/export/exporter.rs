@@ -8,38 +8,38 @@ use sojourn_proto::export::v1 as pb;
 use sojourn_service::coordinator::check_namespace;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::super::handler::Handler;
+use super::super::handler::RequestHandler;
 use super::super::status::{Failure, Reason};
 use super::tag::RecordAuthenticator;
 use super::tombstone::build_tombstone;
 
 /// The target size of the records in one export message, in bytes. The last record that is added may take the
 /// total above it.
-const CHUNK_BYTES: usize = 512 * 1024;
+const CHUNK_TARGET_BYTES: usize = 512 * 1024;
 
 /// The maximum number of records in one export message.
 const CHUNK_RECORDS_MAX: usize = 1_024;
 
 /// The number of records that are read from the engine in one batch.
-const SCAN_BATCH_RECORDS: usize = 64;
+const RECORDS_PER_SCAN_BATCH: usize = 64;
 
 /// Exports one namespace's records from one partition. Records are read only when the client is ready for the
 /// next chunk.
 pub(super) struct PartitionExporter {
-    handler: Arc<Handler>,
-    authenticator: Arc<RecordAuthenticator>,
-    lineage: [u8; 16],
+    handler: Arc<RequestHandler>,
+    record_authenticator: Arc<RecordAuthenticator>,
+    cluster_instance_id: [u8; 16],
     namespace: String,
     partition: Partition,
-    resume_after: Option<Key>,
+    resume_after_key: Option<Key>,
     includes_tombstones: bool,
     is_finished: bool,
-    _permit: OwnedSemaphorePermit,
+    _export_slot: OwnedSemaphorePermit,
 }
 
 /// Converts a partition number from a request to a `Partition`, and fails if it is out of range. The global
 /// partition, which stores principals and policies, is accepted too.
-pub(super) fn decode_partition(handler: &Handler, number: u32) -> Result<Partition, Failure> {
+pub(super) fn decode_partition(handler: &RequestHandler, number: u32) -> Result<Partition, Failure> {
     let partition = u16::try_from(number).ok().filter(|_| number <= handler.coordinator.partition_count);
     let allowed =
         || Failure::invalid_field("partition", &format!("0 to {}", handler.coordinator.partition_count));
@@ -58,27 +58,27 @@ pub(super) fn decode_resume_key(key: &[u8]) -> Result<Option<Key>, Failure> {
 
 impl PartitionExporter {
     pub(super) fn new(
-        handler: Arc<Handler>,
-        authenticator: Arc<RecordAuthenticator>,
-        lineage: [u8; 16],
+        handler: Arc<RequestHandler>,
+        record_authenticator: Arc<RecordAuthenticator>,
+        cluster_instance_id: [u8; 16],
         request: pb::ExportRequest,
         permit: OwnedSemaphorePermit,
     ) -> Result<Self, Failure> {
         check_namespace(&request.namespace)?;
         let partition = decode_partition(&handler, request.partition)?;
-        let resume_after = decode_resume_key(&request.after_key)?;
+        let resume_after_key = decode_resume_key(&request.after_key)?;
         let namespace = request.namespace;
         let includes_tombstones = request.include_tombstones;
         Ok(Self {
             handler,
-            authenticator,
-            lineage,
+            record_authenticator,
+            cluster_instance_id,
             namespace,
             partition,
-            resume_after,
+            resume_after_key,
             includes_tombstones,
             is_finished: false,
-            _permit: permit,
+            _export_slot: permit,
         })
     }
 
@@ -88,13 +88,13 @@ impl PartitionExporter {
             return Ok(None);
         }
         let mut chunk = pb::ExportChunk {
-            lineage: Bytes::copy_from_slice(&self.lineage),
-            fingerprint: Bytes::copy_from_slice(&self.authenticator.fingerprint),
+            lineage: Bytes::copy_from_slice(&self.cluster_instance_id),
+            fingerprint: Bytes::copy_from_slice(&self.record_authenticator.cluster_key_fingerprint),
             ..pb::ExportChunk::default()
         };
         let mut bytes = 0;
-        while bytes < CHUNK_BYTES
-            && chunk.records.len() + SCAN_BATCH_RECORDS <= CHUNK_RECORDS_MAX
+        while bytes < CHUNK_TARGET_BYTES
+            && chunk.records.len() + RECORDS_PER_SCAN_BATCH <= CHUNK_RECORDS_MAX
             && !self.is_finished
         {
             // Do not export data that this node would not serve to a read. Check before every batch, because
@@ -106,14 +106,14 @@ impl PartitionExporter {
                 .handler
                 .coordinator
                 .engine
-                .scan(self.partition, self.resume_after, SCAN_BATCH_RECORDS)
+                .scan(self.partition, self.resume_after_key, RECORDS_PER_SCAN_BATCH)
                 .await?;
-            self.is_finished = records.len() < SCAN_BATCH_RECORDS;
+            self.is_finished = records.len() < RECORDS_PER_SCAN_BATCH;
             for (key, state) in records {
-                self.resume_after = Some(key);
-                self.add_record(&mut chunk, key, &state).await?;
+                self.resume_after_key = Some(key);
+                self.add_record_to_chunk(&mut chunk, key, &state).await?;
                 bytes = chunk.records.iter().map(|record| record.state.len()).sum();
-                if bytes >= CHUNK_BYTES {
+                if bytes >= CHUNK_TARGET_BYTES {
                     // The chunk filled up within this batch, so records may remain even if the batch was the
                     // last one.
                     self.is_finished = false;
@@ -128,7 +128,12 @@ impl PartitionExporter {
 
     /// Adds a record to `chunk` if it belongs to the namespace. A session that is no longer valid is skipped,
     /// or exported as a tombstone if the request asked for tombstones.
-    async fn add_record(&self, chunk: &mut pb::ExportChunk, key: Key, state: &Bytes) -> Result<(), Failure> {
+    async fn add_record_to_chunk(
+        &self,
+        chunk: &mut pb::ExportChunk,
+        key: Key,
+        state: &Bytes,
+    ) -> Result<(), Failure> {
         let view = SessionView::open(state, &self.handler.coordinator.decode_limits)?;
         if view.namespace() != self.namespace {
             return Ok(());
@@ -138,7 +143,7 @@ impl PartitionExporter {
             chunk.incomplete += 1;
             return Ok(());
         }
-        let denial = self.handler.coordinator.find_denial(key, state, now_ms).await?;
+        let denial = self.handler.coordinator.find_denial_reason(key, state, now_ms).await?;
         let state = match &denial {
             None => Some(state.clone()),
             Some(denial) if self.includes_tombstones => {
@@ -148,7 +153,7 @@ impl PartitionExporter {
             Some(_) => None,
         };
         let Some(state) = state else { return Ok(()) };
-        let tag = self.authenticator.tag(&self.lineage, &key, &state);
+        let tag = self.record_authenticator.compute_tag(&self.cluster_instance_id, &key, &state);
         chunk.records.push(pb::ExportedRecord {
             key: Bytes::copy_from_slice(&key.0),
             state,
@@ -159,7 +164,7 @@ impl PartitionExporter {
     }
 }
 
-impl Handler {
+impl RequestHandler {
     /// Fails with `PARTITION_MOVED` unless this node is a replica of `partition`.
     pub(crate) fn require_local_partition(&self, partition: Partition) -> Result<(), Failure> {
         if self.coordinator.router.serves_partition(partition) {

@@ -3,54 +3,63 @@
 use sojourn_model::command::Command;
 use sojourn_model::session::{Key, SecretHash, Session};
 use sojourn_proto::export::v1 as pb;
-use sojourn_service::coordinator::{Deadline, Denial, ResolvedWriteOptions, Target, check_namespace};
+use sojourn_service::coordinator::{
+    Deadline, DenialReason, ResolvedWriteOptions, SessionTarget, check_namespace,
+};
 
-use super::super::handler::Handler;
+use super::super::handler::RequestHandler;
 use super::super::status::{Failure, Reason};
 use super::tag::RecordAuthenticator;
 
 /// The maximum number of records in one import request.
-const IMPORT_RECORDS_MAX: usize = 1_024;
+const RECORDS_PER_IMPORT_REQUEST_MAX: usize = 1_024;
 
 /// The instance IDs of the exporting and the importing cluster. They are equal only if records are imported
 /// into the cluster that exported them.
-struct ImportLineages {
-    source: [u8; 16],
-    destination: [u8; 16],
+struct ClusterInstanceIds {
+    exporting_cluster: [u8; 16],
+    importing_cluster: [u8; 16],
 }
 
-impl Handler {
+impl RequestHandler {
     pub(super) async fn import_records(
         &self,
         authenticator: &RecordAuthenticator,
-        local_lineage: [u8; 16],
+        local_instance_id: [u8; 16],
         request: pb::ImportRequest,
         deadline: Deadline,
     ) -> Result<pb::ImportResponse, Failure> {
         check_namespace(&request.namespace)?;
         let actual = request.records.len();
-        let limit = IMPORT_RECORDS_MAX;
+        let limit = RECORDS_PER_IMPORT_REQUEST_MAX;
         if actual > limit {
             let message = format!("the request has {actual} records, but the limit is {limit}");
             let failure = Failure::new(Reason::LimitExceeded, message).with("field", "records");
             return Err(failure.with("limit", limit).with("actual", actual));
         }
-        if request.fingerprint[..] != authenticator.fingerprint {
+        if request.fingerprint[..] != authenticator.cluster_key_fingerprint {
             let message = "the records were exported from a cluster with a different cluster key, so this \
                 cluster could not look them up by session ID";
             return Err(Failure::new(Reason::ForeignClusterKey, message));
         }
         let lineage = <[u8; 16]>::try_from(&request.lineage[..]);
-        let source =
+        let exporting_cluster =
             lineage.map_err(|_| Failure::invalid_field("lineage", "the 16-byte value from the export"))?;
-        let lineages = ImportLineages { source, destination: local_lineage };
+        let instance_ids = ClusterInstanceIds { exporting_cluster, importing_cluster: local_instance_id };
         let mut response = pb::ImportResponse { replica_id: self.replica_id(), ..Default::default() };
         for record in &request.records {
-            self.import_record(authenticator, &lineages, &request.namespace, record, deadline, &mut response)
-                .await?;
+            self.import_record(
+                authenticator,
+                &instance_ids,
+                &request.namespace,
+                record,
+                deadline,
+                &mut response,
+            )
+            .await?;
         }
         // Sync before responding, so that the client can safely discard the records.
-        self.coordinator.engine.wait_until_synced().await?;
+        self.coordinator.engine.wait_until_log_synced().await?;
         self.coordinator.counters.add_imported(response.merged);
         Ok(response)
     }
@@ -58,26 +67,31 @@ impl Handler {
     async fn import_record(
         &self,
         authenticator: &RecordAuthenticator,
-        lineages: &ImportLineages,
+        instance_ids: &ClusterInstanceIds,
         namespace: &str,
         record: &pb::ExportedRecord,
         deadline: Deadline,
         response: &mut pb::ImportResponse,
     ) -> Result<(), Failure> {
-        let Some((key, session)) = self.verify_and_decode_record(authenticator, lineages, namespace, record)
+        let Some((key, session)) =
+            self.verify_and_decode_record(authenticator, instance_ids, namespace, record)
         else {
             response.refused += 1;
             return Ok(());
         };
-        let target =
-            Target { key, partition: self.coordinator.engine.partition(&key), shown: SecretHash::FIRST };
+        let target = SessionTarget {
+            key,
+            partition: self.coordinator.engine.partition(&key),
+            shown: SecretHash::ORIGINAL_ID,
+        };
         self.require_local_partition(target.partition)?;
         let mut options = ResolvedWriteOptions::default();
         if session.birth.generation != sojourn_model::session::Generation::NONE {
-            options.limits = Some(self.service.keys().prepare_import(deadline).await?);
+            options.session_limits =
+                Some(self.request_service.key_service().prepare_key_import(deadline).await?);
         }
         let command = Command::Merge(Box::new(session));
-        match self.coordinator.write_unchecked(target, command, options, deadline).await {
+        match self.coordinator.write_without_validity_check(target, command, options, deadline).await {
             Ok(_) if record.is_tombstone => response.tombstones += 1,
             Ok(committed) => self.count_merged_record(key, committed.dot.is_some(), response).await?,
             Err(failure) => match failure.reason() {
@@ -107,15 +121,17 @@ impl Handler {
         let coordinator = &self.coordinator;
         let denial = match coordinator.engine.read(key).await? {
             Some(record) => {
-                coordinator.find_denial(key, &record.state, coordinator.engine.trusted_wall_ms()?).await?
+                coordinator
+                    .find_denial_reason(key, &record.state, coordinator.engine.trusted_wall_ms()?)
+                    .await?
             }
-            None => Some(Denial::Expired),
+            None => Some(DenialReason::Expired),
         };
-        response.ended_with_namespace += u64::from(matches!(denial, Some(Denial::NamespaceRevoked)));
+        response.ended_with_namespace += u64::from(matches!(denial, Some(DenialReason::NamespaceRevoked)));
         *match denial {
             None if has_changed => &mut response.merged,
             None => &mut response.unchanged,
-            Some(Denial::Expired) => &mut response.expired,
+            Some(DenialReason::Expired) => &mut response.expired,
             Some(_) => &mut response.ended,
         } += 1;
         Ok(())
@@ -129,24 +145,24 @@ impl Handler {
     fn verify_and_decode_record(
         &self,
         authenticator: &RecordAuthenticator,
-        lineages: &ImportLineages,
+        instance_ids: &ClusterInstanceIds,
         namespace: &str,
         record: &pb::ExportedRecord,
     ) -> Option<(Key, Session)> {
         let key = Key(<[u8; 16]>::try_from(&record.key[..]).ok()?);
         let tag = <[u8; 32]>::try_from(&record.tag[..]).ok()?;
         // `blake3::Hash` compares in constant time, so this does not leak the expected tag.
-        if authenticator.tag(&lineages.source, &key, &record.state) != tag {
+        if authenticator.compute_tag(&instance_ids.exporting_cluster, &key, &record.state) != tag {
             return None;
         }
         let session = Session::decode(&record.state, &self.coordinator.decode_limits).ok()?;
         if *session.birth.namespace != *namespace {
             return None;
         }
-        if lineages.source == lineages.destination {
+        if instance_ids.exporting_cluster == instance_ids.importing_cluster {
             Some((key, session))
         } else {
-            Some((key, session.with_renamed_origins(&|it| it.to_foreign(&lineages.source))?))
+            Some((key, session.with_renamed_origins(&|it| it.to_foreign(&instance_ids.exporting_cluster))?))
         }
     }
 }

@@ -19,49 +19,49 @@ use tonic::{Request, Response, Status};
 
 use self::exporter::PartitionExporter;
 use self::tag::RecordAuthenticator;
-use super::access::{FilterByGrants, RequiresGrant, end_when_grant_removed};
-use super::handler::Handler;
-use super::stalled::with_stall_timeout;
+use super::access::{FilterNamespacesByGrants, RequiresGrant, end_stream_when_grant_removed};
+use super::handler::RequestHandler;
+use super::stall_timeout::with_stall_timeout;
 use super::status::{Failure, Reason};
 use super::timeout;
 
 /// The maximum number of concurrent exports and imports on a node. The limit is low because they are rare and
 /// each one buffers records in memory.
-const CONCURRENT_TRANSFERS_MAX: usize = 8;
+const CONCURRENT_EXPORTS_AND_IMPORTS_MAX: usize = 8;
 
 /// The implementation of the gRPC `ExportService`.
 pub(super) struct ExportServiceImpl {
-    handler: Arc<Handler>,
-    authenticator: Arc<RecordAuthenticator>,
-    transfer_slots: Arc<Semaphore>,
-    stopping: CancellationToken,
+    handler: Arc<RequestHandler>,
+    record_authenticator: Arc<RecordAuthenticator>,
+    export_import_slots: Arc<Semaphore>,
+    shutdown_token: CancellationToken,
 }
 
 impl ExportServiceImpl {
     /// Creates the service. Export streams end when `stopping` is canceled.
     #[must_use]
-    pub(super) fn new(handler: Arc<Handler>, stopping: CancellationToken) -> Self {
-        let authenticator = Arc::new(RecordAuthenticator::new(&handler.key_secret));
+    pub(super) fn new(handler: Arc<RequestHandler>, shutdown_token: CancellationToken) -> Self {
+        let record_authenticator = Arc::new(RecordAuthenticator::new(&handler.cluster_secret));
         Self {
             handler,
-            authenticator,
-            transfer_slots: Arc::new(Semaphore::new(CONCURRENT_TRANSFERS_MAX)),
-            stopping,
+            record_authenticator,
+            export_import_slots: Arc::new(Semaphore::new(CONCURRENT_EXPORTS_AND_IMPORTS_MAX)),
+            shutdown_token,
         }
     }
 
-    fn local_lineage(&self) -> Result<[u8; 16], Failure> {
+    fn local_cluster_instance_id(&self) -> Result<[u8; 16], Failure> {
         let unknown = || {
             Failure::new(
                 Reason::NotReady,
                 "this node has not yet learned which node bootstrapped the cluster",
             )
         };
-        tag::cluster_lineage(&self.handler.coordinator.router.membership()).ok_or_else(unknown)
+        tag::cluster_instance_id(&self.handler.coordinator.router.membership()).ok_or_else(unknown)
     }
 
-    fn acquire_slot(&self) -> Result<tokio::sync::OwnedSemaphorePermit, Failure> {
-        self.transfer_slots.clone().try_acquire_owned().map_err(|_| {
+    fn acquire_export_import_slot(&self) -> Result<tokio::sync::OwnedSemaphorePermit, Failure> {
+        self.export_import_slots.clone().try_acquire_owned().map_err(|_| {
             Failure::new(
                 Reason::Overloaded,
                 "this node has reached its limit of 8 concurrent exports and imports",
@@ -70,29 +70,32 @@ impl ExportServiceImpl {
     }
 
     fn start_export(&self, request: pb::ExportRequest) -> Result<PartitionExporter, Failure> {
-        let slot = self.acquire_slot()?;
+        let slot = self.acquire_export_import_slot()?;
         PartitionExporter::new(
             self.handler.clone(),
-            self.authenticator.clone(),
-            self.local_lineage()?,
+            self.record_authenticator.clone(),
+            self.local_cluster_instance_id()?,
             request,
             slot,
         )
     }
 
-    async fn count_by_namespace(
+    async fn count_records_by_namespace(
         &self,
         request: pb::ListNamespacesRequest,
     ) -> Result<pb::ListNamespacesResponse, Failure> {
-        let _slot = self.acquire_slot()?;
+        let _slot = self.acquire_export_import_slot()?;
         let partition = exporter::decode_partition(&self.handler, request.partition)?;
         self.handler.require_local_partition(partition)?;
         let counts =
             self.handler.count_records(partition, exporter::decode_resume_key(&request.after_key)?).await?;
         Ok(pb::ListNamespacesResponse {
-            live_records: counts.live.into_iter().collect(),
-            ended_records: counts.ended.into_iter().collect(),
-            rest_after_key: counts.resume_after.map(|key| Bytes::copy_from_slice(&key.0)).unwrap_or_default(),
+            live_records: counts.live_by_namespace.into_iter().collect(),
+            ended_records: counts.ended_by_namespace.into_iter().collect(),
+            rest_after_key: counts
+                .resume_after_key
+                .map(|key| Bytes::copy_from_slice(&key.0))
+                .unwrap_or_default(),
         })
     }
 
@@ -101,8 +104,10 @@ impl ExportServiceImpl {
         request: pb::ImportRequest,
         deadline: Deadline,
     ) -> Result<pb::ImportResponse, Failure> {
-        let _slot = self.acquire_slot()?;
-        self.handler.import_records(&self.authenticator, self.local_lineage()?, request, deadline).await
+        let _slot = self.acquire_export_import_slot()?;
+        self.handler
+            .import_records(&self.record_authenticator, self.local_cluster_instance_id()?, request, deadline)
+            .await
     }
 }
 
@@ -117,14 +122,15 @@ impl ExportService for ExportServiceImpl {
         let caller = self.handler.caller(request.extensions());
         let request = request.into_inner();
         let permit = request.permit(&caller).map_err(Failure::into_status)?;
-        let exporter = self.handler.service.open_stream(&permit, async { self.start_export(request) }).await;
+        let exporter =
+            self.handler.request_service.open_stream(&permit, async { self.start_export(request) }).await;
         let exporter = exporter.map_err(Failure::into_status)?;
         let chunks = futures::stream::try_unfold(exporter, |mut exporter| async move {
             let chunk = exporter.next_chunk().await.map_err(Failure::into_status)?;
             Ok(chunk.map(|chunk| (chunk, exporter)))
         });
-        let until_stopped =
-            end_when_grant_removed(chunks, permit).take_until(self.stopping.clone().cancelled_owned());
+        let until_stopped = end_stream_when_grant_removed(chunks, permit)
+            .take_until(self.shutdown_token.clone().cancelled_owned());
         let spawn = &*self.handler.coordinator.env.spawn;
         Ok(Response::new(Box::pin(with_stall_timeout(until_stopped, spawn))))
     }
@@ -136,7 +142,8 @@ impl ExportService for ExportServiceImpl {
         let caller = self.handler.caller(request.extensions());
         let request = request.into_inner();
         let permit = request.permit(&caller).map_err(Failure::into_status)?;
-        let listed = self.handler.service.open_stream(&permit, self.count_by_namespace(request)).await;
+        let listed =
+            self.handler.request_service.open_stream(&permit, self.count_records_by_namespace(request)).await;
         listed.map(|listed| Response::new(listed.filter_for_caller(&caller))).map_err(Failure::into_status)
     }
 
@@ -150,8 +157,8 @@ impl ExportService for ExportServiceImpl {
         let timeout = timeout::request_timeout(&metadata)?;
         let result = self
             .handler
-            .service
-            .execute(&permit, timeout, |deadline| self.run_import(message, deadline))
+            .request_service
+            .execute_request(&permit, timeout, |deadline| self.run_import(message, deadline))
             .await;
         result.map(Response::new).map_err(Failure::into_status)
     }

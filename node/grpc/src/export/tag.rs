@@ -3,41 +3,44 @@
 use sojourn_membership::Membership;
 use sojourn_model::session::{Key, ReplicaId};
 
-const TAG_CONTEXT: &str = "sojourn 2026-11 export tag v1";
-const FINGERPRINT_CONTEXT: &str = "sojourn 2026-11 session secret fingerprint v1";
-const LINEAGE_CONTEXT: &str = "sojourn 2026-11 cluster lineage v1";
+const TAG_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 export tag v1";
+const FINGERPRINT_DERIVATION_CONTEXT: &str = "sojourn 2026-11 session secret fingerprint v1";
+const INSTANCE_ID_DERIVATION_CONTEXT: &str = "sojourn 2026-11 cluster lineage v1";
 
 /// Returns an ID for this instance of the cluster, which export messages call `lineage`. It changes when the
 /// cluster is bootstrapped again, even with the same cluster ID. Returns `None` until the membership is
 /// known.
-pub(super) fn cluster_lineage(membership: &Membership) -> Option<[u8; 16]> {
+pub(super) fn cluster_instance_id(membership: &Membership) -> Option<[u8; 16]> {
     // Replica 1 is the bootstrap node. Its store ID distinguishes one bootstrap from another.
     let bootstrap_node = membership.nodes.get(&ReplicaId(1))?;
-    let mut hasher = blake3::Hasher::new_derive_key(LINEAGE_CONTEXT);
+    let mut hasher = blake3::Hasher::new_derive_key(INSTANCE_ID_DERIVATION_CONTEXT);
     hasher.update(membership.cluster_id.as_bytes()).update(&[0]).update(bootstrap_node.store_id.as_bytes());
     Some(truncate_to_16_bytes(hasher.finalize().as_bytes()))
 }
 
 /// Computes the authentication tags of exported records, with a secret that is derived from the cluster key.
 pub(super) struct RecordAuthenticator {
-    secret: [u8; 32],
+    mac_key: [u8; 32],
     /// A fingerprint of the cluster key, with which an import detects an export from a cluster that has a
     /// different key.
-    pub(super) fingerprint: [u8; 16],
+    pub(super) cluster_key_fingerprint: [u8; 16],
 }
 
 impl RecordAuthenticator {
     pub(super) fn new(key_secret: &[u8; 32]) -> Self {
         Self {
-            secret: blake3::derive_key(TAG_CONTEXT, key_secret),
-            fingerprint: truncate_to_16_bytes(&blake3::derive_key(FINGERPRINT_CONTEXT, key_secret)),
+            mac_key: blake3::derive_key(TAG_KEY_DERIVATION_CONTEXT, key_secret),
+            cluster_key_fingerprint: truncate_to_16_bytes(&blake3::derive_key(
+                FINGERPRINT_DERIVATION_CONTEXT,
+                key_secret,
+            )),
         }
     }
 
     /// Computes a record's authentication tag. A tag cannot be forged without the cluster key, so a client
     /// cannot import records with fabricated write IDs.
-    pub(super) fn tag(&self, lineage: &[u8; 16], key: &Key, state: &[u8]) -> blake3::Hash {
-        let mut hasher = blake3::Hasher::new_keyed(&self.secret);
+    pub(super) fn compute_tag(&self, lineage: &[u8; 16], key: &Key, state: &[u8]) -> blake3::Hash {
+        let mut hasher = blake3::Hasher::new_keyed(&self.mac_key);
         hasher.update(lineage).update(&key.0).update(state);
         hasher.finalize()
     }
@@ -56,12 +59,12 @@ mod tests {
     #[test]
     fn tag_depends_on_lineage_key_state_and_secret() {
         let authenticator = RecordAuthenticator::new(&[1; 32]);
-        let tag = authenticator.tag(&[2; 16], &Key([3; 16]), b"state");
-        assert_ne!(tag, authenticator.tag(&[9; 16], &Key([3; 16]), b"state"));
-        assert_ne!(tag, authenticator.tag(&[2; 16], &Key([9; 16]), b"state"));
-        assert_ne!(tag, authenticator.tag(&[2; 16], &Key([3; 16]), b"other"));
+        let tag = authenticator.compute_tag(&[2; 16], &Key([3; 16]), b"state");
+        assert_ne!(tag, authenticator.compute_tag(&[9; 16], &Key([3; 16]), b"state"));
+        assert_ne!(tag, authenticator.compute_tag(&[2; 16], &Key([9; 16]), b"state"));
+        assert_ne!(tag, authenticator.compute_tag(&[2; 16], &Key([3; 16]), b"other"));
         let other = RecordAuthenticator::new(&[9; 32]);
-        assert_ne!(tag, other.tag(&[2; 16], &Key([3; 16]), b"state"));
-        assert_ne!(authenticator.fingerprint, other.fingerprint);
+        assert_ne!(tag, other.compute_tag(&[2; 16], &Key([3; 16]), b"state"));
+        assert_ne!(authenticator.cluster_key_fingerprint, other.cluster_key_fingerprint);
     }
 }

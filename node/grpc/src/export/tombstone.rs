@@ -4,17 +4,19 @@
 
 use sojourn_model::session::hlc::from_wall_ms;
 use sojourn_model::session::{Revocation, Session, SessionState, Stamp};
-use sojourn_service::coordinator::Denial;
+use sojourn_service::coordinator::DenialReason;
 
 /// Returns the record to export for a session that is no longer valid. When imported, it invalidates any copy
 /// of the session from an earlier export. Returns `None` if such copies would expire on their own.
-pub(super) fn build_tombstone(session: Session, denial: &Denial, now_ms: u64) -> Option<Session> {
+pub(super) fn build_tombstone(session: Session, denial: &DenialReason, now_ms: u64) -> Option<Session> {
     let reason = match denial {
-        Denial::NamespaceRevoked => "namespace_ended",
-        Denial::RevokedByPrincipal(_) | Denial::Evicted(_) => "principal_ended",
+        DenialReason::NamespaceRevoked => "namespace_ended",
+        DenialReason::RevokedViaPrincipalRecord(_) | DenialReason::OverSessionLimit(_) => "principal_ended",
         // An expired session may have been used in a partitioned region, so do not turn its expiry into a
         // revocation.
-        _ => return Some(session).filter(|session| session.complete && session.may_end_earlier_copies()),
+        _ => {
+            return Some(session).filter(|session| session.complete && session.may_invalidate_older_copies());
+        }
     };
     // The principal or policy record that ended the session may conflict with one in the importing cluster,
     // so put a revocation in the session's own record. Keep the generation, so that a later generation of the

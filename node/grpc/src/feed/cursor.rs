@@ -17,8 +17,8 @@ use sojourn_service::coordinator::CausalToken;
 
 use crate::status::{Failure, Reason};
 
-const VERSION_BASIC: u8 = 1;
-const VERSION_WITH_RETIRED: u8 = 2;
+const FORMAT_WITHOUT_RETIRED_ORIGINS: u8 = 1;
+const FORMAT_WITH_RETIRED_ORIGINS: u8 = 2;
 
 /// The maximum accepted size of a cursor, in bytes. For comparison, a cursor whose version vector has 1,000
 /// entries takes about 8,000 bytes.
@@ -26,14 +26,14 @@ const CURSOR_BYTES_MAX: usize = 16 * 1024;
 
 /// A client's position in the change feed of one partition.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Cursor {
+pub(super) struct FeedCursor {
     /// The writes whose events have been delivered to the client.
-    pub(super) progress: ReaderProgress,
+    pub(super) delivered_writes: ReaderProgress,
     /// The expiry time and session key up to which expiry events have been delivered to the client.
-    pub(super) expiry_frontier: ExpiryFrontier,
+    pub(super) expiries_delivered_until: ExpiryFrontier,
 }
 
-impl Cursor {
+impl FeedCursor {
     /// Encodes a feed position as a protobuf cursor.
     pub(super) fn encode(
         partition: Partition,
@@ -42,7 +42,8 @@ impl Cursor {
     ) -> pb::PartitionCursor {
         // Version 2 is needed only when there are retired origins to encode.
         let has_retired = !progress.retired().is_empty();
-        let mut cursor = vec![if has_retired { VERSION_WITH_RETIRED } else { VERSION_BASIC }];
+        let mut cursor =
+            vec![if has_retired { FORMAT_WITH_RETIRED_ORIGINS } else { FORMAT_WITHOUT_RETIRED_ORIGINS }];
         write_varint(&mut cursor, expiry_frontier.ms);
         cursor.extend_from_slice(&expiry_frontier.key.0);
         if has_retired {
@@ -68,7 +69,7 @@ impl Cursor {
     }
 }
 
-fn parse_cursor(partition: Partition, cursor: &[u8]) -> Option<Cursor> {
+fn parse_cursor(partition: Partition, cursor: &[u8]) -> Option<FeedCursor> {
     if cursor.len() > CURSOR_BYTES_MAX {
         return None;
     }
@@ -77,16 +78,16 @@ fn parse_cursor(partition: Partition, cursor: &[u8]) -> Option<Cursor> {
     let (key, mut rest) = rest.split_first_chunk::<16>()?;
     let vector = |token| Some(CausalToken::decode(token).ok().filter(|it| it.partition == partition)?.vector);
     let retired = match *version {
-        VERSION_BASIC => RetiredOrigins::default(),
-        VERSION_WITH_RETIRED => {
+        FORMAT_WITHOUT_RETIRED_ORIGINS => RetiredOrigins::default(),
+        FORMAT_WITH_RETIRED_ORIGINS => {
             let length = usize::try_from(read_varint(&mut rest).ok()?).ok()?;
             RetiredOrigins::from_vector(&vector(rest.split_off(..length)?)?)
         }
         _ => return None,
     };
-    Some(Cursor {
-        progress: ReaderProgress::starting_after(vector(rest)?, retired),
-        expiry_frontier: ExpiryFrontier { ms, key: Key(*key) },
+    Some(FeedCursor {
+        delivered_writes: ReaderProgress::starting_after(vector(rest)?, retired),
+        expiries_delivered_until: ExpiryFrontier { ms, key: Key(*key) },
     })
 }
 
@@ -97,7 +98,7 @@ mod tests {
 
     use super::*;
 
-    fn sample_cursor(seqs: &[u64], ms: u64) -> Cursor {
+    fn sample_cursor(seqs: &[u64], ms: u64) -> FeedCursor {
         let mut vector = VersionVector::new();
         for (number, seq) in seqs.iter().enumerate() {
             let origin = Origin { replica: ReplicaId(number as u16 + 1), incarnation: 7 };
@@ -105,9 +106,9 @@ mod tests {
         }
         let retired = RetiredOrigins::default().with_retired(&vector, |origin| origin.replica.0 % 4 == 0);
         vector.dots.retain(|origin, _| !retired.contains(*origin));
-        Cursor {
-            progress: ReaderProgress::starting_after(vector, retired),
-            expiry_frontier: ExpiryFrontier { ms, key: Key([9; 16]) },
+        FeedCursor {
+            delivered_writes: ReaderProgress::starting_after(vector, retired),
+            expiries_delivered_until: ExpiryFrontier { ms, key: Key([9; 16]) },
         }
     }
 
@@ -115,26 +116,26 @@ mod tests {
         #[test]
         fn cursors_round_trip(number: u16, ms: u64, seqs in proptest::collection::vec(1u64.., 0..9)) {
             let (partition, cursor) = (Partition(number), sample_cursor(&seqs, ms));
-            let sent = Cursor::encode(partition, &cursor.progress, cursor.expiry_frontier);
+            let sent = FeedCursor::encode(partition, &cursor.delivered_writes, cursor.expiries_delivered_until);
             prop_assert_eq!(sent.partition, u32::from(number));
-            prop_assert_eq!(Cursor::decode(partition, &sent.cursor).unwrap(), cursor);
-            let foreign = Cursor::decode(Partition(number ^ 1), &sent.cursor);
+            prop_assert_eq!(FeedCursor::decode(partition, &sent.cursor).unwrap(), cursor);
+            let foreign = FeedCursor::decode(Partition(number ^ 1), &sent.cursor);
             prop_assert_eq!(foreign.unwrap_err().reason(), Reason::MalformedCursor);
         }
 
         #[test]
         fn fuzz_arbitrary_bytes_never_panic(number: u16, bytes: Vec<u8>) {
-            let _ = Cursor::decode(Partition(number), &bytes);
+            let _ = FeedCursor::decode(Partition(number), &bytes);
         }
 
         #[test]
         fn rejects_truncated_or_padded_cursor(seqs in proptest::collection::vec(1u64.., 0..9), cut in 0usize..60) {
             let cursor = sample_cursor(&seqs, 5);
-            let mut sent = Cursor::encode(Partition(3), &cursor.progress, cursor.expiry_frontier).cursor.to_vec();
+            let mut sent = FeedCursor::encode(Partition(3), &cursor.delivered_writes, cursor.expiries_delivered_until).cursor.to_vec();
             let cut = cut.min(sent.len() - 1);
-            prop_assert!(Cursor::decode(Partition(3), &sent[..cut]).is_err());
+            prop_assert!(FeedCursor::decode(Partition(3), &sent[..cut]).is_err());
             sent.push(0);
-            prop_assert!(Cursor::decode(Partition(3), &sent).is_err());
+            prop_assert!(FeedCursor::decode(Partition(3), &sent).is_err());
         }
     }
 
@@ -142,7 +143,9 @@ mod tests {
     fn rejects_oversized_cursor() {
         let seqs = vec![u64::MAX; 2_000];
         let cursor = sample_cursor(&seqs, 5);
-        let sent = Cursor::encode(Partition(3), &cursor.progress, cursor.expiry_frontier).cursor;
-        assert!(sent.len() > CURSOR_BYTES_MAX && Cursor::decode(Partition(3), &sent).is_err());
+        let sent =
+            FeedCursor::encode(Partition(3), &cursor.delivered_writes, cursor.expiries_delivered_until)
+                .cursor;
+        assert!(sent.len() > CURSOR_BYTES_MAX && FeedCursor::decode(Partition(3), &sent).is_err());
     }
 }

@@ -13,31 +13,33 @@ use sojourn_service::coordinator::LiveSession;
 
 use super::request::EventFilter;
 use crate::convert;
-use crate::handler::Handler;
+use crate::handler::RequestHandler;
 
 /// The session data that a change feed event needs in addition to its log entry.
-pub(super) struct SessionContext {
+pub(super) struct EventSessionData {
     /// The session's current record, even if the session has ended.
-    pub(super) state: Option<Bytes>,
+    pub(super) current_state: Option<Bytes>,
     /// The session's last state before it ended, if it has ended and that state is still cached.
     pub(super) state_before_end: Option<Bytes>,
     /// The session's principal. It is empty if the session has no login, and `None` if it is unknown.
     pub(super) principal: Option<String>,
 }
 
-impl Handler {
+impl RequestHandler {
     /// Loads a session's record and principal. For a session that has ended, the principal comes from its
     /// cached last state.
-    pub(super) async fn load_session_context(&self, key: Key) -> SessionContext {
+    pub(super) async fn load_event_session_data(&self, key: Key) -> EventSessionData {
         // Treat an unreadable record as missing, so that the event is still delivered.
-        let state = self.coordinator.engine.read(key).await.ok().flatten().map(|record| record.state);
-        let mut principal = state.as_ref().and_then(|state| self.read_principal(state));
+        let current_state = self.coordinator.engine.read(key).await.ok().flatten().map(|record| record.state);
+        let mut principal =
+            current_state.as_ref().and_then(|current_state| self.read_principal(current_state));
         let mut state_before_end = None;
         if principal.is_none() {
             state_before_end = self.coordinator.engine.final_state(&key);
-            principal = state_before_end.as_ref().and_then(|state| self.read_principal(state));
+            principal =
+                state_before_end.as_ref().and_then(|current_state| self.read_principal(current_state));
         }
-        SessionContext { state, state_before_end, principal }
+        EventSessionData { current_state, state_before_end, principal }
     }
 
     /// Returns the principal in an encoded session, or an empty string if no one is logged in. Returns `None`
@@ -58,7 +60,7 @@ impl Handler {
         partition: Partition,
         (key, origin): (Key, ReplicaId),
         write: WriteEvent,
-        context: &SessionContext,
+        context: &EventSessionData,
     ) -> Option<pb::WatchEvent> {
         let login = match &write.happened {
             WriteEventKind::Created(changed)
@@ -73,13 +75,13 @@ impl Handler {
         event.region = self.replica_region(origin);
         event.event = Some(match write.happened {
             WriteEventKind::Created(changed) => {
-                Event::Created(self.encode_changes_with_totals(filter, changed, context))
+                Event::Created(self.encode_changes_with_counter_totals(filter, changed, context))
             }
             WriteEventKind::Changed(changed) => {
-                Event::Changed(self.encode_changes_with_totals(filter, changed, context))
+                Event::Changed(self.encode_changes_with_counter_totals(filter, changed, context))
             }
             WriteEventKind::Rotated { without_grace, changed } => {
-                let changed = Some(self.encode_changes_with_totals(filter, changed, context));
+                let changed = Some(self.encode_changes_with_counter_totals(filter, changed, context));
                 Event::Rotated(pb::Rotated { without_grace, changed })
             }
             WriteEventKind::Replayed => Event::Replayed(pb::Replayed {}),
@@ -97,11 +99,11 @@ impl Handler {
         filter: &EventFilter,
         partition: Partition,
         (key, expired_at_ms): (Key, u64),
-        context: &SessionContext,
+        context: &EventSessionData,
     ) -> Option<pb::WatchEvent> {
         let mut event = self.build_base_event(filter, partition, Some(&key), context.principal.clone())?;
         event.at_ms = expired_at_ms;
-        let states = [context.state.as_ref(), context.state_before_end.as_ref()];
+        let states = [context.current_state.as_ref(), context.state_before_end.as_ref()];
         let final_state = states.into_iter().find_map(|state| self.encode_final_state(filter, state));
         event.event = Some(Event::Expired(pb::Ended { reason: String::new(), final_state }));
         Some(event)
@@ -123,16 +125,20 @@ impl Handler {
             let region = self.replica_region(origin);
             Some(pb::WatchEvent { at_ms: logouts.at_ms, replica_id, region, event: Some(event), ..base })
         };
-        let by_name = logouts.by_name.iter().filter(|(key, _)| filter.key.is_none_or(|only| only == *key));
+        let by_name =
+            logouts.by_name.iter().filter(|(key, _)| filter.session_key.is_none_or(|only| only == *key));
         let revoked = |(key, reason): &(Key, Arc<str>)| {
             let ended = pb::Ended { reason: (**reason).to_owned(), final_state: None };
             event(Some(key), Event::Revoked(ended))
         };
         // A stream that watches one session does not report a global logout that keeps that session.
-        let keeps_watched_session = |kept: &Option<Key>| kept.is_some() && *kept == filter.key;
+        let keeps_watched_session = |kept: &Option<Key>| kept.is_some() && *kept == filter.session_key;
         let everywhere =
             logouts.everywhere.iter().filter(|logout| !keeps_watched_session(&logout.kept)).map(|logout| {
-                event(None, Event::LoggedOut(pb::LoggedOut { kept_key: encode_key(logout.kept.as_ref()) }))
+                event(
+                    None,
+                    Event::LoggedOut(pb::LoggedOut { kept_key: encode_session_key(logout.kept.as_ref()) }),
+                )
             });
         everywhere.chain(by_name.map(revoked)).flatten().collect()
     }
@@ -154,7 +160,7 @@ impl Handler {
         }
         Some(pb::WatchEvent {
             partition: partition.0.into(),
-            key: encode_key(key),
+            key: encode_session_key(key),
             namespace: filter.namespace.clone(),
             principal_unknown: principal.is_none(),
             principal: principal.unwrap_or_default(),
@@ -186,13 +192,14 @@ impl Handler {
         Some(session)
     }
 
-    fn encode_changes_with_totals(
+    fn encode_changes_with_counter_totals(
         &self,
         filter: &EventFilter,
         changed: ContentChanges,
-        context: &SessionContext,
+        context: &EventSessionData,
     ) -> pb::Changed {
-        let state = context.state.as_ref().filter(|_| filter.include_values && !changed.counters.is_empty());
+        let state =
+            context.current_state.as_ref().filter(|_| filter.include_values && !changed.counters.is_empty());
         let view = state.and_then(|state| SessionView::open(state, &self.coordinator.decode_limits).ok());
         let sums = view.and_then(|view| view.content().ok());
         encode_changes(changed, filter.include_values, sums.as_ref())
@@ -238,6 +245,6 @@ fn encode_changes(
 }
 
 /// Encodes an optional session key. `None` becomes empty bytes.
-fn encode_key(key: Option<&Key>) -> Bytes {
+fn encode_session_key(key: Option<&Key>) -> Bytes {
     key.map_or_else(Bytes::new, |key| Bytes::copy_from_slice(&key.0))
 }

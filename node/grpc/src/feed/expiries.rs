@@ -7,53 +7,53 @@ use sojourn_model::feed::{ExpiryFrontier, ExpiryStatus, expiry_status};
 use sojourn_model::session::{Key, Partition, SessionView};
 use sojourn_storage::engine::EngineError;
 
-use crate::handler::Handler;
+use crate::handler::RequestHandler;
 
 /// The number of records that are read from the engine in one batch.
-const SCAN_BATCH_RECORDS: usize = 256;
+const RECORDS_PER_SCAN_BATCH: usize = 256;
 
 /// The maximum number of expiries that one scan returns. The rest are left for the next scan.
 const EXPIRIES_PER_SCAN_MAX: usize = 16_384;
 
 /// The result of scanning one partition for expired sessions.
-pub(super) struct ExpiryScan {
+pub(super) struct ExpiryScanResult {
     /// The expiry time and key of each session that has expired since the previous scan, ordered by time.
-    pub(super) expired: BTreeSet<ExpiryFrontier>,
+    pub(super) expired_sessions: BTreeSet<ExpiryFrontier>,
     /// The expiry time and session key up to which the scan has found every expired session.
     pub(super) scanned_until: ExpiryFrontier,
     /// The earliest time at which another scan can find an expiry, in milliseconds since the Unix epoch.
-    pub(super) next_expiry_ms: u64,
+    pub(super) next_expiry_at_ms: u64,
 }
 
-impl ExpiryScan {
+impl ExpiryScanResult {
     fn new(scanned_until: ExpiryFrontier) -> Self {
-        Self { expired: BTreeSet::new(), scanned_until, next_expiry_ms: u64::MAX }
+        Self { expired_sessions: BTreeSet::new(), scanned_until, next_expiry_at_ms: u64::MAX }
     }
 
-    fn record(&mut self, expiry_state: ExpiryStatus) {
+    fn record_expiry_status(&mut self, expiry_state: ExpiryStatus) {
         match expiry_state {
-            ExpiryStatus::Now(expiry) => self.expired.insert(expiry),
+            ExpiryStatus::Now(expiry) => self.expired_sessions.insert(expiry),
             ExpiryStatus::Later { expires_at_ms } => {
-                self.next_expiry_ms = self.next_expiry_ms.min(expires_at_ms);
+                self.next_expiry_at_ms = self.next_expiry_at_ms.min(expires_at_ms);
                 return;
             }
             ExpiryStatus::Never => return,
         };
         // Keep only the earliest expiries. Moving the frontier back and resetting the next expiry time makes
         // the next scan find the rest.
-        if self.expired.len() > EXPIRIES_PER_SCAN_MAX {
-            self.expired.pop_last();
-            self.scanned_until = self.expired.last().copied().unwrap_or(self.scanned_until);
-            self.next_expiry_ms = 0;
+        if self.expired_sessions.len() > EXPIRIES_PER_SCAN_MAX {
+            self.expired_sessions.pop_last();
+            self.scanned_until = self.expired_sessions.last().copied().unwrap_or(self.scanned_until);
+            self.next_expiry_at_ms = 0;
         }
     }
 }
 
-impl Handler {
+impl RequestHandler {
     /// Returns the latest time that has passed on every node's clock: the current time minus the maximum
     /// clock skew. Expiries up to that time can be reported. Returns `None` while this node's clock cannot be
     /// trusted.
-    pub(super) fn safe_expiry_frontier(&self) -> Option<ExpiryFrontier> {
+    pub(super) fn latest_reportable_expiry(&self) -> Option<ExpiryFrontier> {
         let now_ms = self.coordinator.engine.trusted_wall_ms().ok()?;
         Some(ExpiryFrontier::end_of(
             now_ms.saturating_sub(self.coordinator.engine.config().clock_offset_max_ms),
@@ -69,12 +69,12 @@ impl Handler {
         key: Option<Key>,
         reported_until: ExpiryFrontier,
         until: ExpiryFrontier,
-    ) -> Result<ExpiryScan, EngineError> {
-        let mut scan = ExpiryScan::new(until);
+    ) -> Result<ExpiryScanResult, EngineError> {
+        let mut scan = ExpiryScanResult::new(until);
         let mut check_record = |key: Key, state: &Bytes| {
             let view = SessionView::open(state, &self.coordinator.decode_limits).ok();
             if let Some(view) = view.filter(|view| view.namespace() == namespace) {
-                scan.record(expiry_status(key, &view, reported_until, until));
+                scan.record_expiry_status(expiry_status(key, &view, reported_until, until));
             }
         };
         match key {
@@ -107,9 +107,9 @@ impl Handler {
     ) -> Result<(), EngineError> {
         let mut after = None;
         loop {
-            let page = self.coordinator.engine.scan(partition, after, SCAN_BATCH_RECORDS).await?;
+            let page = self.coordinator.engine.scan(partition, after, RECORDS_PER_SCAN_BATCH).await?;
             page.iter().for_each(|(key, state)| visit(*key, state));
-            match page.last().filter(|_| page.len() == SCAN_BATCH_RECORDS) {
+            match page.last().filter(|_| page.len() == RECORDS_PER_SCAN_BATCH) {
                 Some((last, _)) => after = Some(*last),
                 None => return Ok(()),
             }

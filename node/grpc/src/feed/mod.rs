@@ -20,35 +20,39 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use self::watcher::Watcher;
-use super::access::{RequiresGrant, end_when_grant_removed};
-use super::handler::Handler;
-use super::keep_alive::keep_alive;
-use super::stalled::with_stall_timeout;
+use self::watcher::FeedWatcher;
+use super::access::{RequiresGrant, end_stream_when_grant_removed};
+use super::handler::RequestHandler;
+use super::keep_alive::with_keepalive_messages;
+use super::stall_timeout::with_stall_timeout;
 use super::status::{Failure, Reason};
 
 /// The implementation of the gRPC `FeedService`.
 pub(super) struct FeedServiceImpl {
-    handler: Arc<Handler>,
-    stopping: CancellationToken,
-    watch_slots: Arc<Semaphore>,
+    handler: Arc<RequestHandler>,
+    shutdown_token: CancellationToken,
+    watch_stream_slots: Arc<Semaphore>,
 }
 
 impl FeedServiceImpl {
     /// Creates the service. Feed streams end when `stopping` is canceled.
     #[must_use]
-    pub(super) fn new(handler: Arc<Handler>, stopping: CancellationToken) -> Self {
-        let watch_slots = Arc::new(Semaphore::new(handler.coordinator.config.feed_watches_max));
-        Self { handler, stopping, watch_slots }
+    pub(super) fn new(handler: Arc<RequestHandler>, shutdown_token: CancellationToken) -> Self {
+        let watch_stream_slots = Arc::new(Semaphore::new(handler.coordinator.config.feed_watches_max));
+        Self { handler, shutdown_token, watch_stream_slots }
     }
 
-    async fn start_watch(&self, permit: &Permit<'_>, request: pb::WatchRequest) -> Result<Watcher, Failure> {
+    async fn start_watch(
+        &self,
+        permit: &Permit<'_>,
+        request: pb::WatchRequest,
+    ) -> Result<FeedWatcher, Failure> {
         let watch = request::decode_watch_request(permit, request, &self.handler).await?;
-        let slot = self.watch_slots.clone().try_acquire_owned().map_err(|_| {
+        let slot = self.watch_stream_slots.clone().try_acquire_owned().map_err(|_| {
             let message = "this node has too many open change feed streams (api.feed_watches_max)";
             Failure::new(Reason::Overloaded, message)
         })?;
-        Ok(Watcher::new(self.handler.clone(), watch, slot))
+        Ok(FeedWatcher::new(self.handler.clone(), watch, slot))
     }
 }
 
@@ -60,15 +64,16 @@ impl FeedService for FeedServiceImpl {
         let caller = self.handler.caller(request.extensions());
         let request = request.into_inner();
         let permit = request.permit(&caller).map_err(Failure::into_status)?;
-        let watcher = self.handler.service.open_stream(&permit, self.start_watch(&permit, request)).await;
+        let watcher =
+            self.handler.request_service.open_stream(&permit, self.start_watch(&permit, request)).await;
         let watcher = watcher.map_err(Failure::into_status)?;
         let messages = futures::stream::try_unfold(watcher, |mut watcher| async move {
             let message = watcher.next_message().await.map_err(Failure::into_status)?;
             Ok(Some((message, watcher)))
         });
-        let messages = keep_alive(messages, || Ok(pb::WatchEvents::default()));
-        let until_stopped =
-            end_when_grant_removed(messages, permit).take_until(self.stopping.clone().cancelled_owned());
+        let messages = with_keepalive_messages(messages, || Ok(pb::WatchEvents::default()));
+        let until_stopped = end_stream_when_grant_removed(messages, permit)
+            .take_until(self.shutdown_token.clone().cancelled_owned());
         let spawn = &*self.handler.coordinator.env.spawn;
         Ok(Response::new(Box::pin(with_stall_timeout(until_stopped, spawn))))
     }

@@ -7,8 +7,8 @@ use sojourn_proto::feed::v1 as pb;
 use sojourn_service::coordinator::{check_namespace, check_principal};
 use sojourn_service::service::Permit;
 
-use super::cursor::Cursor;
-use crate::handler::Handler;
+use super::cursor::FeedCursor;
+use crate::handler::RequestHandler;
 
 use crate::status::{Failure, Reason};
 
@@ -18,49 +18,50 @@ pub(super) struct EventFilter {
     /// The principal whose sessions are watched. An empty string matches all principals.
     pub(super) principal: String,
     /// The key of the only session to watch, or `None` to watch all sessions.
-    pub(super) key: Option<Key>,
+    pub(super) session_key: Option<Key>,
     pub(super) include_values: bool,
     pub(super) include_final_state: bool,
     pub(super) revocations_only: bool,
 }
 
 /// A validated `Watch` request.
-pub(super) struct WatchSpec {
+pub(super) struct ValidatedWatchRequest {
     pub(super) filter: EventFilter,
     /// The partitions to watch, each with the cursor to resume from. Without a cursor, the stream delivers
     /// only new events.
-    pub(super) partitions: BTreeMap<Partition, Option<Cursor>>,
+    pub(super) cursors_by_partition: BTreeMap<Partition, Option<FeedCursor>>,
 }
 
 /// Validates a `Watch` request, and resolves the partitions that it covers.
 pub(super) async fn decode_watch_request(
     permit: &Permit<'_>,
     request: pb::WatchRequest,
-    handler: &Handler,
-) -> Result<WatchSpec, Failure> {
+    handler: &RequestHandler,
+) -> Result<ValidatedWatchRequest, Failure> {
     check_namespace(&request.namespace)?;
     if !request.principal.is_empty() {
         check_principal(&request.principal)?;
     }
     let target = match request.session_id.as_str() {
         "" => None,
-        id => handler.service.find_targets(permit, id).await?.first().copied(),
+        id => handler.request_service.find_candidate_targets(permit, id).await?.first().copied(),
     };
-    let mut partitions = requested_partitions(&request.partitions, handler)?;
+    let mut cursors_by_partition = requested_partitions(&request.partitions, handler)?;
     if let Some(target) = target {
         // Watch the global partition too, because it contains the global logouts that can end this session.
         let session_partitions = [target.partition, Partition::global(handler.coordinator.partition_count)];
-        partitions = session_partitions.map(|partition| (partition, None)).into();
+        cursors_by_partition = session_partitions.map(|partition| (partition, None)).into();
     }
-    if let Some(remote_partition) =
-        partitions.keys().find(|partition| !handler.coordinator.router.serves_partition(**partition))
+    if let Some(remote_partition) = cursors_by_partition
+        .keys()
+        .find(|partition| !handler.coordinator.router.serves_partition(**partition))
     {
         return Err(partition_moved_error(*remote_partition));
     }
     for pb::PartitionCursor { partition, cursor } in &request.cursors {
         let partition = decode_partition("cursors", *partition, handler)?;
-        let decoded = Cursor::decode(partition, cursor)?;
-        if let Some(position) = partitions.get_mut(&partition) {
+        let decoded = FeedCursor::decode(partition, cursor)?;
+        if let Some(position) = cursors_by_partition.get_mut(&partition) {
             *position = Some(decoded);
         }
     }
@@ -72,17 +73,17 @@ pub(super) async fn decode_watch_request(
         revocations_only,
         ..
     } = request;
-    let key = target.map(|target| target.key);
-    Ok(WatchSpec {
+    let session_key = target.map(|target| target.key);
+    Ok(ValidatedWatchRequest {
         filter: EventFilter {
             namespace,
             principal,
-            key,
+            session_key,
             include_values,
             include_final_state,
             revocations_only,
         },
-        partitions,
+        cursors_by_partition,
     })
 }
 
@@ -97,8 +98,8 @@ pub(super) fn partition_moved_error(partition: Partition) -> Failure {
 
 fn requested_partitions(
     numbers: &[u32],
-    handler: &Handler,
-) -> Result<BTreeMap<Partition, Option<Cursor>>, Failure> {
+    handler: &RequestHandler,
+) -> Result<BTreeMap<Partition, Option<FeedCursor>>, Failure> {
     if numbers.is_empty() {
         let all = (0..=handler.coordinator.partition_count).filter_map(|number| u16::try_from(number).ok());
         let local_partitions =
@@ -109,7 +110,7 @@ fn requested_partitions(
     numbers.iter().map(to_entry).collect()
 }
 
-fn decode_partition(field: &str, number: u32, handler: &Handler) -> Result<Partition, Failure> {
+fn decode_partition(field: &str, number: u32, handler: &RequestHandler) -> Result<Partition, Failure> {
     let in_range = u16::try_from(number).ok().filter(|_| number <= handler.coordinator.partition_count);
     in_range.map(Partition).ok_or_else(|| {
         Failure::invalid_field(

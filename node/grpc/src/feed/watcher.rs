@@ -23,25 +23,25 @@ use sojourn_storage::engine::{LogEntry, LogPosition};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Interval;
 
-use super::cursor::Cursor;
-use super::request::{EventFilter, WatchSpec, partition_moved_error};
-use crate::handler::Handler;
+use super::cursor::FeedCursor;
+use super::request::{EventFilter, ValidatedWatchRequest, partition_moved_error};
+use crate::handler::RequestHandler;
 use crate::status::Failure;
 
 /// The maximum number of entries that are read in one batch from the newest, in-memory part of the
 /// replication log.
-const TAIL_BATCH_ENTRIES_MAX: usize = 256;
+const LOG_TAIL_ENTRIES_PER_BATCH_MAX: usize = 256;
 
 /// A position in expiry order (by time, and then by session key) that precedes every possible expiry.
-const EARLIEST_FRONTIER: ExpiryFrontier = ExpiryFrontier { ms: 0, key: Key([0; 16]) };
+const EARLIEST_EXPIRY_POSITION: ExpiryFrontier = ExpiryFrontier { ms: 0, key: Key([0; 16]) };
 
 /// A change feed stream's position in one partition, and whether it must catch up from the log there.
-struct PartitionState {
-    progress: ReaderProgress,
-    expiry_frontier: ExpiryFrontier,
+struct PartitionFeedState {
+    delivered_writes: ReaderProgress,
+    expiries_delivered_until: ExpiryFrontier,
     /// The earliest time at which a session can expire, in milliseconds since the Unix epoch. Expiry scans
     /// are skipped until then.
-    next_expiry_ms: u64,
+    next_expiry_at_ms: u64,
     /// Whether the log may contain undelivered entries that following its tail would miss. They must be found
     /// by searching the log from the stream's version vector.
     needs_catch_up: bool,
@@ -53,89 +53,99 @@ struct PartitionState {
 }
 
 /// A unit of work in the watcher's queue.
-enum QueuedItem {
+enum WatcherWorkItem {
     /// An older log entry that the stream read to catch up on a partition.
     CatchUpEntry(Partition, LogEntry),
     /// A new entry from the tail of the log.
     TailEntry(Arc<LogEntry>),
     /// A session that an expiry scan found to have expired.
-    Expired(Partition, ExpiryFrontier),
+    ExpiredSession(Partition, ExpiryFrontier),
     /// Marks the end of an expiry scan. Every session that expired up to the given position precedes this
     /// item in the queue.
     ExpiryScanCompleted(Partition, ExpiryFrontier),
 }
 
 /// The state of one change feed stream.
-pub(super) struct Watcher {
-    handler: Arc<Handler>,
+pub(super) struct FeedWatcher {
+    handler: Arc<RequestHandler>,
     filter: EventFilter,
-    partitions: BTreeMap<Partition, PartitionState>,
-    log_position: LogPosition,
+    partition_states: BTreeMap<Partition, PartitionFeedState>,
+    log_tail_position: LogPosition,
     /// The last observed number of times that a version vector advanced without a log entry, for example when
     /// records were copied from another replica. If it changes, every partition must be checked for missed
     /// writes.
-    vector_jumps: u64,
-    queue: VecDeque<QueuedItem>,
+    last_out_of_band_vector_change_count: u64,
+    work_queue: VecDeque<WatcherWorkItem>,
     pending_events: Vec<pb::WatchEvent>,
-    pending_bytes: usize,
+    pending_event_bytes: usize,
     is_first_message: bool,
     should_send_cursors: bool,
     membership: MembershipWatch,
-    expiry_timer: Interval,
-    cursor_timer: Interval,
-    _permit: OwnedSemaphorePermit,
+    expiry_scan_timer: Interval,
+    cursor_send_timer: Interval,
+    _watch_stream_slot: OwnedSemaphorePermit,
 }
 
-impl Watcher {
-    pub(super) fn new(handler: Arc<Handler>, watch: WatchSpec, permit: OwnedSemaphorePermit) -> Self {
+impl FeedWatcher {
+    pub(super) fn new(
+        handler: Arc<RequestHandler>,
+        watch: ValidatedWatchRequest,
+        permit: OwnedSemaphorePermit,
+    ) -> Self {
         let engine = &handler.coordinator.engine;
         // Read the log position before the version vectors. Every concurrent write is then either covered by
         // a vector or located after this position.
-        let log_position = engine.log_end();
-        let vector_jumps = engine.unlogged_advance_count();
+        let log_tail_position = engine.log_end();
+        let last_out_of_band_vector_change_count = engine.out_of_band_vector_change_count();
         let now = handler
-            .safe_expiry_frontier()
+            .latest_reportable_expiry()
             .unwrap_or_else(|| ExpiryFrontier::end_of(handler.coordinator.env.clock.wall_ms()));
-        let initial_state = |partition, cursor: Option<Cursor>| {
+        let initial_state = |partition, cursor: Option<FeedCursor>| {
             let needs_catch_up = cursor.is_some();
             let cursor = cursor.unwrap_or_else(|| {
                 let (vector, retired) = engine.contiguous_vector(partition);
-                Cursor { progress: ReaderProgress::starting_after(vector, retired), expiry_frontier: now }
+                FeedCursor {
+                    delivered_writes: ReaderProgress::starting_after(vector, retired),
+                    expiries_delivered_until: now,
+                }
             });
-            let Cursor { progress, expiry_frontier } = cursor;
-            PartitionState {
-                progress,
-                expiry_frontier,
-                next_expiry_ms: 0,
+            let FeedCursor { delivered_writes, expiries_delivered_until } = cursor;
+            PartitionFeedState {
+                delivered_writes,
+                expiries_delivered_until,
+                next_expiry_at_ms: 0,
                 needs_catch_up,
                 has_out_of_order_entries: true,
                 has_unsent_cursor: true,
             }
         };
-        let partitions: BTreeMap<_, _> =
-            watch.partitions.into_iter().map(|(it, cursor)| (it, initial_state(it, cursor))).collect();
+        let partition_states: BTreeMap<_, _> = watch
+            .cursors_by_partition
+            .into_iter()
+            .map(|(it, cursor)| (it, initial_state(it, cursor)))
+            .collect();
         let new_timer = |interval_ms: u64| {
             let mut ticks = tokio::time::interval(Duration::from_millis(interval_ms));
             ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             ticks
         };
-        let expiry_timer = new_timer(handler.coordinator.config.feed_expiry_interval_ms);
-        let cursor_timer = new_timer(handler.coordinator.config.feed_cursor_interval_ms);
-        let membership = handler.coordinator.router.watch();
+        let expiry_scan_timer = new_timer(handler.coordinator.config.feed_expiry_interval_ms);
+        let cursor_send_timer = new_timer(handler.coordinator.config.feed_cursor_interval_ms);
+        let membership = handler.coordinator.router.membership_watch();
         Self {
             filter: watch.filter,
-            partitions,
-            log_position,
-            vector_jumps,
-            queue: VecDeque::new(),
+            partition_states,
+            log_tail_position,
+            last_out_of_band_vector_change_count,
+            work_queue: VecDeque::new(),
             pending_events: Vec::new(),
-            pending_bytes: 0,
+            pending_event_bytes: 0,
             is_first_message: true,
             should_send_cursors: false,
             membership,
-            expiry_timer,
-            cursor_timer,
-            _permit: permit,
+            expiry_scan_timer,
+            cursor_send_timer,
+            _watch_stream_slot: permit,
             handler,
         }
     }
@@ -148,10 +158,10 @@ impl Watcher {
             return Ok(self.take_message());
         }
         loop {
-            self.check_placement()?;
-            while let Some(item) = self.queue.pop_front() {
-                self.process_item(item).await?;
-                if self.pending_bytes >= self.handler.coordinator.config.feed_message_bytes {
+            self.check_partitions_still_served()?;
+            while let Some(item) = self.work_queue.pop_front() {
+                self.process_work_item(item).await?;
+                if self.pending_event_bytes >= self.handler.coordinator.config.feed_message_bytes {
                     return Ok(self.take_message());
                 }
             }
@@ -161,19 +171,19 @@ impl Watcher {
             if !self.pending_events.is_empty() || std::mem::take(&mut self.should_send_cursors) {
                 return Ok(self.take_message());
             }
-            if self.queue.is_empty() && !self.read_log().await {
+            if self.work_queue.is_empty() && !self.queue_log_entries().await {
                 self.wait_for_work().await?;
             }
         }
     }
 
-    fn check_placement(&mut self) -> Result<(), Failure> {
+    fn check_partitions_still_served(&mut self) -> Result<(), Failure> {
         if !self.membership.has_changed().unwrap_or(false) {
             return Ok(());
         }
         self.membership.mark_unchanged();
         let moved_partition = self
-            .partitions
+            .partition_states
             .keys()
             .find(|partition| !self.handler.coordinator.router.serves_partition(**partition));
         moved_partition.map_or(Ok(()), |partition| Err(partition_moved_error(*partition)))
@@ -182,11 +192,15 @@ impl Watcher {
     /// Moves the pending events into a message, together with the cursors from which the client can resume
     /// after those events.
     fn take_message(&mut self) -> pb::WatchEvents {
-        self.pending_bytes = 0;
+        self.pending_event_bytes = 0;
         let mut cursors = Vec::new();
-        for (partition, state) in &mut self.partitions {
+        for (partition, state) in &mut self.partition_states {
             if std::mem::take(&mut state.has_unsent_cursor) {
-                cursors.push(Cursor::encode(*partition, &state.progress, state.expiry_frontier));
+                cursors.push(FeedCursor::encode(
+                    *partition,
+                    &state.delivered_writes,
+                    state.expiries_delivered_until,
+                ));
             }
         }
         pb::WatchEvents { cursors, events: std::mem::take(&mut self.pending_events) }
@@ -194,9 +208,9 @@ impl Watcher {
 
     /// Queues the next batch of log entries for this stream. Returns `false` if there is nothing more to
     /// read.
-    async fn read_log(&mut self) -> bool {
+    async fn queue_log_entries(&mut self) -> bool {
         if let Some(partition) =
-            self.partitions.iter().find_map(|(it, state)| state.needs_catch_up.then_some(*it))
+            self.partition_states.iter().find_map(|(it, state)| state.needs_catch_up.then_some(*it))
         {
             self.catch_up_partition(partition).await;
             return true;
@@ -205,29 +219,29 @@ impl Watcher {
             .handler
             .coordinator
             .engine
-            .entries_after_position(self.log_position, TAIL_BATCH_ENTRIES_MAX)
+            .entries_after_position(self.log_tail_position, LOG_TAIL_ENTRIES_PER_BATCH_MAX)
         {
             Some((entries, next_position)) => {
-                self.log_position = next_position;
-                self.queue.extend(entries.into_iter().map(QueuedItem::TailEntry));
+                self.log_tail_position = next_position;
+                self.work_queue.extend(entries.into_iter().map(WatcherWorkItem::TailEntry));
             }
             // The stream has fallen behind the in-memory tail of the log.
             None => self.fall_back_to_catch_up(),
         }
         // A version vector can advance without a log entry, for example through a transfer. The tail does not
         // show that, so check every partition.
-        let jumps = self.handler.coordinator.engine.unlogged_advance_count();
-        if std::mem::replace(&mut self.vector_jumps, jumps) != jumps {
-            self.partitions.values_mut().for_each(|state| state.needs_catch_up = true);
+        let jumps = self.handler.coordinator.engine.out_of_band_vector_change_count();
+        if std::mem::replace(&mut self.last_out_of_band_vector_change_count, jumps) != jumps {
+            self.partition_states.values_mut().for_each(|state| state.needs_catch_up = true);
         }
-        !self.queue.is_empty() || self.partitions.values().any(|state| state.needs_catch_up)
+        !self.work_queue.is_empty() || self.partition_states.values().any(|state| state.needs_catch_up)
     }
 
     /// Skips to the end of the log, and marks every partition as needing to catch up, so that the skipped
     /// entries are found by version vector instead.
     fn fall_back_to_catch_up(&mut self) {
-        self.log_position = self.handler.coordinator.engine.log_end();
-        self.partitions
+        self.log_tail_position = self.handler.coordinator.engine.log_end();
+        self.partition_states
             .values_mut()
             .for_each(|state| (state.needs_catch_up, state.has_out_of_order_entries) = (true, true));
     }
@@ -235,37 +249,44 @@ impl Watcher {
     /// Queues the partition's next log entries that the stream has not delivered. Emits a `Missed` event if
     /// the log no longer contains some of the undelivered entries.
     async fn catch_up_partition(&mut self, partition: Partition) {
-        let Some(state) = self.partitions.get_mut(&partition) else { return };
+        let Some(state) = self.partition_states.get_mut(&partition) else { return };
         let engine = &self.handler.coordinator.engine;
-        let batch =
-            engine.entries_after_vector(partition, state.progress.vector(), state.progress.retired()).await;
+        let batch = engine
+            .entries_after_vector(
+                partition,
+                state.delivered_writes.vector(),
+                state.delivered_writes.retired(),
+            )
+            .await;
         state.needs_catch_up = !batch.is_empty();
         state.has_out_of_order_entries &=
-            state.needs_catch_up || !state.progress.covers(&engine.highest_received(partition));
+            state.needs_catch_up || !state.delivered_writes.covers(&engine.highest_received_seqs(partition));
         state.has_unsent_cursor |= state.needs_catch_up;
         for (origin, last) in batch.vacant {
-            state.progress.skip_vacant(origin, last);
+            state.delivered_writes.skip_vacant(origin, last);
         }
-        let has_missed_retired = batch.retired.is_some_and(|floors| !state.progress.retire(&floors));
+        let has_missed_retired =
+            batch.retired_origins.is_some_and(|floors| !state.delivered_writes.retire(&floors));
         let has_missed = has_missed_retired || !batch.lost.is_empty();
         for (origin, last) in batch.lost {
-            state.progress.skip_lost(origin, last);
+            state.delivered_writes.skip_lost(origin, last);
         }
         if has_missed {
             // The missed writes may have created sessions that expire before any known session, so force an
             // expiry scan.
-            state.next_expiry_ms = 0;
+            state.next_expiry_at_ms = 0;
             self.emit_missed_event(partition, pb::Missed { changes: true, expiries: false });
         }
-        self.queue.extend(batch.entries.into_iter().map(|entry| QueuedItem::CatchUpEntry(partition, entry)));
+        self.work_queue
+            .extend(batch.entries.into_iter().map(|entry| WatcherWorkItem::CatchUpEntry(partition, entry)));
     }
 
-    async fn process_item(&mut self, item: QueuedItem) -> Result<(), Failure> {
+    async fn process_work_item(&mut self, item: WatcherWorkItem) -> Result<(), Failure> {
         match item {
-            QueuedItem::TailEntry(entry) => {
+            WatcherWorkItem::TailEntry(entry) => {
                 let partition = self.handler.coordinator.engine.partition(&entry.key);
-                let Some(state) = self.partitions.get_mut(&partition) else { return Ok(()) };
-                match state.progress.offer(entry.dot()) {
+                let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
+                match state.delivered_writes.offer(entry.dot()) {
                     DeliveryDecision::Next => {
                         state.has_unsent_cursor = true;
                         // This entry may have filled the gap before an entry that was skipped earlier.
@@ -278,21 +299,22 @@ impl Watcher {
                     DeliveryDecision::Known => {}
                 }
             }
-            QueuedItem::CatchUpEntry(partition, entry) => {
-                let Some(state) = self.partitions.get_mut(&partition) else { return Ok(()) };
-                if state.progress.advance_to(entry.dot()) {
+            WatcherWorkItem::CatchUpEntry(partition, entry) => {
+                let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
+                if state.delivered_writes.advance_to(entry.dot()) {
                     state.has_unsent_cursor = true;
                     self.emit_entry_events(partition, &entry).await;
                 }
             }
-            QueuedItem::Expired(partition, expiry) => {
-                let Some(state) = self.partitions.get_mut(&partition) else { return Ok(()) };
-                (state.expiry_frontier, state.has_unsent_cursor) = (expiry, true);
+            WatcherWorkItem::ExpiredSession(partition, expiry) => {
+                let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
+                (state.expiries_delivered_until, state.has_unsent_cursor) = (expiry, true);
                 self.emit_expiry_event(partition, expiry).await;
             }
-            QueuedItem::ExpiryScanCompleted(partition, until) => {
-                let Some(state) = self.partitions.get_mut(&partition) else { return Ok(()) };
-                (state.expiry_frontier, state.has_unsent_cursor) = (state.expiry_frontier.max(until), true);
+            WatcherWorkItem::ExpiryScanCompleted(partition, until) => {
+                let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
+                (state.expiries_delivered_until, state.has_unsent_cursor) =
+                    (state.expiries_delivered_until.max(until), true);
             }
         }
         Ok(())
@@ -304,13 +326,13 @@ impl Watcher {
             return;
         };
         let is_in_namespace = *fragment.birth.namespace == *self.filter.namespace;
-        if self.is_global(partition) {
+        if self.is_global_partition(partition) {
             if let Some(ends) = ended_sessions(&fragment, entry.dot()).filter(|_| is_in_namespace) {
                 self.emit_logout_events(partition, entry.origin.replica, &ends).await;
             }
             return;
         }
-        let is_wanted = is_in_namespace && self.filter.key.is_none_or(|key| key == entry.key);
+        let is_wanted = is_in_namespace && self.filter.session_key.is_none_or(|key| key == entry.key);
         if !is_wanted || self.filter.revocations_only && fragment.body().is_some() {
             return;
         }
@@ -323,26 +345,26 @@ impl Watcher {
         if write.is_none() && !may_expire_earlier {
             return;
         }
-        let context = self.handler.load_session_context(entry.key).await;
+        let context = self.handler.load_event_session_data(entry.key).await;
         if let Some(write) = write {
             let key_and_origin = (entry.key, entry.origin.replica);
             let event =
                 self.handler.build_write_event(&self.filter, partition, key_and_origin, write, &context);
             self.push_event(event);
         }
-        let Some(state) = context.state.filter(|_| may_expire_earlier) else { return };
-        self.schedule_expiry(partition, entry.key, &state).await;
+        let Some(state) = context.current_state.filter(|_| may_expire_earlier) else { return };
+        self.schedule_expiry_event(partition, entry.key, &state).await;
     }
 
     /// Returns whether `partition` is the global partition, which stores principals and policies.
-    fn is_global(&self, partition: Partition) -> bool {
+    fn is_global_partition(&self, partition: Partition) -> bool {
         partition == Partition::global(self.handler.coordinator.partition_count)
     }
 
     async fn emit_logout_events(&mut self, partition: Partition, origin: ReplicaId, logouts: &EndedSessions) {
-        let key = self.filter.key;
+        let key = self.filter.session_key;
         let watched_session_principal = match key {
-            Some(key) => self.handler.load_session_context(key).await.principal,
+            Some(key) => self.handler.load_event_session_data(key).await.principal,
             None => None,
         };
         // An empty principal means a namespace logout, which applies to every session.
@@ -357,21 +379,21 @@ impl Watcher {
 
     /// Makes sure that the expiry of a session is reported, after the session was created or its idle timeout
     /// changed. If the expiry scans have already passed its expiry time, emits the event immediately.
-    async fn schedule_expiry(&mut self, partition: Partition, key: Key, state: &Bytes) {
-        let Some(partition_state) = self.partitions.get_mut(&partition) else { return };
+    async fn schedule_expiry_event(&mut self, partition: Partition, key: Key, state: &Bytes) {
+        let Some(partition_state) = self.partition_states.get_mut(&partition) else { return };
         let Ok(view) = SessionView::open(state, &self.handler.coordinator.decode_limits) else { return };
-        match expiry_status(key, &view, EARLIEST_FRONTIER, partition_state.expiry_frontier) {
+        match expiry_status(key, &view, EARLIEST_EXPIRY_POSITION, partition_state.expiries_delivered_until) {
             ExpiryStatus::Now(expiry) => self.emit_expiry_event(partition, expiry).await,
             ExpiryStatus::Later { expires_at_ms } => {
-                partition_state.next_expiry_ms = partition_state.next_expiry_ms.min(expires_at_ms)
+                partition_state.next_expiry_at_ms = partition_state.next_expiry_at_ms.min(expires_at_ms)
             }
             ExpiryStatus::Never => {}
         }
     }
 
     async fn emit_expiry_event(&mut self, partition: Partition, expiry: ExpiryFrontier) {
-        let context = self.handler.load_session_context(expiry.key).await;
-        if !self.is_still_expired(partition, expiry, context.state.as_ref()) {
+        let context = self.handler.load_event_session_data(expiry.key).await;
+        if !self.is_still_expired(partition, expiry, context.current_state.as_ref()) {
             return;
         }
         let event =
@@ -391,12 +413,12 @@ impl Watcher {
             state.and_then(|state| SessionView::open(state, &self.handler.coordinator.decode_limits).ok());
         // A record is removed only after its session has permanently ended.
         let Some(view) = view else { return true };
-        match expiry_status(expiry.key, &view, EARLIEST_FRONTIER, expiry) {
+        match expiry_status(expiry.key, &view, EARLIEST_EXPIRY_POSITION, expiry) {
             ExpiryStatus::Now(_) => true,
             ExpiryStatus::Never => false,
             ExpiryStatus::Later { expires_at_ms } => {
-                if let Some(partition_state) = self.partitions.get_mut(&partition) {
-                    partition_state.next_expiry_ms = partition_state.next_expiry_ms.min(expires_at_ms);
+                if let Some(partition_state) = self.partition_states.get_mut(&partition) {
+                    partition_state.next_expiry_at_ms = partition_state.next_expiry_at_ms.min(expires_at_ms);
                 }
                 false
             }
@@ -413,60 +435,66 @@ impl Watcher {
     }
 
     fn push_event(&mut self, event: Option<pb::WatchEvent>) {
-        self.pending_bytes += event.as_ref().map_or(0, Message::encoded_len);
+        self.pending_event_bytes += event.as_ref().map_or(0, Message::encoded_len);
         self.pending_events.extend(event);
     }
 
     /// Queues the sessions that have expired in each partition since the previous scan.
-    async fn queue_expiries(&mut self) -> Result<(), Failure> {
-        let Some(until) = self.handler.safe_expiry_frontier().filter(|_| !self.filter.revocations_only)
+    async fn queue_expired_sessions(&mut self) -> Result<(), Failure> {
+        let Some(until) = self.handler.latest_reportable_expiry().filter(|_| !self.filter.revocations_only)
         else {
             return Ok(());
         };
         // Sessions that expired before this point may have been removed and forgotten. A stream that is
         // further behind receives a `Missed` event.
         let forgotten_until =
-            ExpiryFrontier::end_of(self.handler.coordinator.engine.expiry_history_start_ms());
+            ExpiryFrontier::end_of(self.handler.coordinator.engine.expirations_complete_after_ms());
         let session_partitions: Vec<_> =
-            self.partitions.keys().copied().filter(|it| !self.is_global(*it)).collect();
+            self.partition_states.keys().copied().filter(|it| !self.is_global_partition(*it)).collect();
         for partition in session_partitions {
-            let Some(state) = self.partitions.get_mut(&partition) else { continue };
-            let has_missed = state.expiry_frontier < forgotten_until;
-            state.expiry_frontier = state.expiry_frontier.max(forgotten_until);
-            let reported_until = state.expiry_frontier;
-            let next_ms = state.next_expiry_ms;
+            let Some(state) = self.partition_states.get_mut(&partition) else { continue };
+            let has_missed = state.expiries_delivered_until < forgotten_until;
+            state.expiries_delivered_until = state.expiries_delivered_until.max(forgotten_until);
+            let reported_until = state.expiries_delivered_until;
+            let next_ms = state.next_expiry_at_ms;
             if has_missed {
                 state.has_unsent_cursor = true;
                 self.emit_missed_event(partition, pb::Missed { changes: false, expiries: true });
             }
             if next_ms > until.ms {
-                self.queue.push_back(QueuedItem::ExpiryScanCompleted(partition, until));
+                self.work_queue.push_back(WatcherWorkItem::ExpiryScanCompleted(partition, until));
                 continue;
             }
-            let EventFilter { namespace, key, .. } = &self.filter;
-            let scan =
-                self.handler.scan_for_expiries(partition, namespace, *key, reported_until, until).await?;
-            if let Some(state) = self.partitions.get_mut(&partition) {
-                state.next_expiry_ms = scan.next_expiry_ms;
+            let EventFilter { namespace, session_key, .. } = &self.filter;
+            let scan = self
+                .handler
+                .scan_for_expiries(partition, namespace, *session_key, reported_until, until)
+                .await?;
+            if let Some(state) = self.partition_states.get_mut(&partition) {
+                state.next_expiry_at_ms = scan.next_expiry_at_ms;
             }
-            self.queue.extend(scan.expired.into_iter().map(|expiry| QueuedItem::Expired(partition, expiry)));
-            self.queue.push_back(QueuedItem::ExpiryScanCompleted(partition, scan.scanned_until));
+            self.work_queue.extend(
+                scan.expired_sessions
+                    .into_iter()
+                    .map(|expiry| WatcherWorkItem::ExpiredSession(partition, expiry)),
+            );
+            self.work_queue.push_back(WatcherWorkItem::ExpiryScanCompleted(partition, scan.scanned_until));
         }
         Ok(())
     }
 
     async fn poll_timers(&mut self) -> Result<(), Failure> {
-        if self.cursor_timer.tick().now_or_never().is_some() {
+        if self.cursor_send_timer.tick().now_or_never().is_some() {
             self.schedule_cursor_update();
         }
-        if self.expiry_timer.tick().now_or_never().is_some() {
-            self.queue_expiries().await?;
+        if self.expiry_scan_timer.tick().now_or_never().is_some() {
+            self.queue_expired_sessions().await?;
         }
         Ok(())
     }
 
     fn schedule_cursor_update(&mut self) {
-        self.should_send_cursors = self.partitions.values().any(|state| state.has_unsent_cursor);
+        self.should_send_cursors = self.partition_states.values().any(|state| state.has_unsent_cursor);
     }
 
     /// Waits until there is a new log entry, the expiry scan or cursor timer fires, or the membership
@@ -474,9 +502,9 @@ impl Watcher {
     async fn wait_for_work(&mut self) -> Result<(), Failure> {
         let engine = Arc::clone(&self.handler.coordinator.engine);
         tokio::select! {
-            () = engine.wait_for_log_change(self.log_position, self.vector_jumps) => {}
-            _ = self.expiry_timer.tick() => self.queue_expiries().await?,
-            _ = self.cursor_timer.tick() => self.schedule_cursor_update(),
+            () = engine.wait_for_log_change(self.log_tail_position, self.last_out_of_band_vector_change_count) => {}
+            _ = self.expiry_scan_timer.tick() => self.queue_expired_sessions().await?,
+            _ = self.cursor_send_timer.tick() => self.schedule_cursor_update(),
             changed = self.membership.changed() => {
                 // `changed` has marked the update as seen. Mark it again, so that
                 // `check_partitions_still_served` handles it.

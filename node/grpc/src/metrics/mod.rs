@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::security::NodeTls;
-use sojourn_base::telemetry::{BOUNDS_US, DiscardRule, HistogramSnapshot};
+use sojourn_base::telemetry::{HistogramSnapshot, LATENCY_BUCKET_BOUNDS_US, WriteDiscardReason};
 use sojourn_membership::Membership;
 use sojourn_replication::PeerState;
 use sojourn_storage::engine::EngineStats;
 use sojourn_storage::store::Store;
 
-use self::page::{HistogramData, Labels, MetricsPage};
-use super::handler::Handler;
+use self::page::{HistogramData, MetricLabels, MetricsPage};
+use super::handler::RequestHandler;
 
 /// Collects the Prometheus metrics of a running node.
 #[derive(Clone)]
 pub struct Metrics {
-    pub(super) handler: Arc<Handler>,
+    pub(super) handler: Arc<RequestHandler>,
     pub(super) store: Arc<dyn Store>,
     pub(super) tls: NodeTls,
 }
@@ -28,7 +28,7 @@ impl Metrics {
     ///
     /// # Errors
     /// Fails if the metrics cannot be encoded.
-    pub async fn text(&self) -> Result<String, std::fmt::Error> {
+    pub async fn render_text(&self) -> Result<String, std::fmt::Error> {
         let mut page = MetricsPage::default();
         let membership = self.handler.coordinator.router.membership();
         self.add_request_metrics(&mut page);
@@ -43,17 +43,17 @@ impl Metrics {
 
     fn add_request_metrics(&self, page: &mut MetricsPage) {
         let counters = &self.handler.coordinator.counters;
-        page.histograms(
+        page.add_labeled_histogram(
             "sojourn_call_duration_seconds",
             "Latency of session requests on this node, by method and outcome",
-            counters.durations().snapshots().into_iter().map(latency_histogram).collect(),
+            counters.latencies().snapshots().into_iter().map(latency_histogram).collect(),
         );
-        page.counters(
+        page.add_labeled_counter(
             "sojourn_call_errors",
             "Requests that were rejected or failed, by reason",
             labeled_samples("reason", counters.errors()),
         );
-        page.counter(
+        page.add_counter(
             "sojourn_id_replays",
             "Attempts to use a session ID that was replaced by a rotation",
             count_to_f64(counters.replays()),
@@ -63,38 +63,41 @@ impl Metrics {
     fn add_redis_metrics(&self, page: &mut MetricsPage) {
         let counters = &self.handler.coordinator.counters;
         let redis = counters.redis();
-        page.counters(
+        page.add_labeled_counter(
             "sojourn_redis_commands",
             "Redis commands received, by command",
-            labeled_samples("command", redis.commands().map(|count| (count.name, count.calls))),
+            labeled_samples("command", redis.command_stats().map(|count| (count.name, count.call_count))),
         );
-        page.counters(
+        page.add_labeled_counter(
             "sojourn_redis_command_errors",
             "Redis commands that returned an error, by command",
-            labeled_samples("command", redis.commands().map(|count| (count.name, count.errors))),
+            labeled_samples("command", redis.command_stats().map(|count| (count.name, count.error_count))),
         );
-        page.counters(
+        page.add_labeled_counter(
             "sojourn_redis_discarded_writes",
             "Redis writes that were acknowledged and discarded because of a logout, by rule",
-            labeled_samples("rule", DiscardRule::ALL.map(|rule| (rule.name(), redis.discarded(rule)))),
+            labeled_samples(
+                "rule",
+                WriteDiscardReason::ALL.map(|rule| (rule.name(), redis.discarded_write_count(rule))),
+            ),
         );
-        page.counter(
+        page.add_counter(
             "sojourn_redis_late_writes",
             "Discarded Redis writes, summed over all rules",
             count_to_f64(counters.discarded_stale_writes()),
         );
-        let connections = redis.connections();
-        page.gauge(
+        let connections = redis.connection_counts();
+        page.add_gauge(
             "sojourn_redis_connections",
             "Open Redis client connections",
             count_to_f64(connections.open),
         );
-        page.counter(
+        page.add_counter(
             "sojourn_redis_accepted_connections",
             "Redis connections accepted",
             count_to_f64(connections.accepted),
         );
-        page.counter(
+        page.add_counter(
             "sojourn_redis_rejected_connections",
             "Redis connections rejected because of redis.connections_max",
             count_to_f64(connections.rejected),
@@ -105,14 +108,14 @@ impl Metrics {
         // If the sessions cannot be counted, report 0 instead of failing the scrape. The next scrape tries
         // again.
         let live = self.handler.estimate_live_sessions().await.unwrap_or_default();
-        page.gauge("sojourn_live_sessions", "Live sessions stored on this node", count_to_f64(live));
-        page.gauge(
+        page.add_gauge("sojourn_live_sessions", "Live sessions stored on this node", count_to_f64(live));
+        page.add_gauge(
             "sojourn_records",
             "Records stored on this node, including ended sessions, principals and policies",
             count_to_f64(stats.records),
         );
         let ended = [("idle", stats.lapsed_sessions), ("absolute", stats.expired_sessions)];
-        page.counters(
+        page.add_labeled_counter(
             "sojourn_expired_sessions",
             "Expired sessions, by timeout type; one replica counts an idle expiry, every replica an absolute \
              expiry",
@@ -121,51 +124,59 @@ impl Metrics {
     }
 
     async fn add_storage_metrics(&self, page: &mut MetricsPage, stats: &EngineStats) {
-        page.gauge("sojourn_cache_bytes", "Memory used by cached records", count_to_f64(stats.cache_bytes));
+        page.add_gauge(
+            "sojourn_cache_bytes",
+            "Memory used by cached records",
+            count_to_f64(stats.cache_bytes),
+        );
         let cache_limit = self.handler.coordinator.engine.config().cache_bytes_max() as u64;
-        page.gauge("sojourn_cache_limit_bytes", "Memory limit for cached records", count_to_f64(cache_limit));
-        page.counter("sojourn_cache_misses", "Records read from disk", count_to_f64(stats.disk_reads));
+        page.add_gauge(
+            "sojourn_cache_limit_bytes",
+            "Memory limit for cached records",
+            count_to_f64(cache_limit),
+        );
+        page.add_counter("sojourn_cache_misses", "Records read from disk", count_to_f64(stats.disk_reads));
         let queues = [
             ("checkpoint", stats.dirty_bytes),
             ("log", stats.log_pending_bytes),
             ("future_writes", stats.held_bytes),
         ];
-        page.gauges(
+        page.add_labeled_gauge(
             "sojourn_queue_bytes",
             "Memory used by queued writes, by queue: awaiting a checkpoint, awaiting the log write, or \
              future-dated",
             labeled_samples("queue", queues),
         );
-        page.gauge(
+        page.add_gauge(
             "sojourn_log_bytes",
             "Size of the replication log on disk",
             count_to_f64(stats.log_disk_bytes),
         );
         let (disk_bytes, free_bytes) = self.handler.disk_usage(&self.store).await;
-        page.gauge("sojourn_disk_bytes", "Disk space used by this node", count_to_f64(disk_bytes));
+        page.add_gauge("sojourn_disk_bytes", "Disk space used by this node", count_to_f64(disk_bytes));
         if let Some(free_bytes) = free_bytes {
-            page.gauge(
+            page.add_gauge(
                 "sojourn_disk_free_bytes",
                 "Free space on the data directory's file system",
                 count_to_f64(free_bytes),
             );
         }
-        page.counter(
+        page.add_counter(
             "sojourn_compactions",
             "Database compactions, which reclaim disk space",
             count_to_f64(self.store.compactions()),
         );
-        page.gauge(
+        page.add_gauge(
             "sojourn_disk_writable",
             "1 if the disk accepts writes, otherwise 0",
-            bool_to_f64(self.handler.coordinator.engine.health().is_ok()),
+            bool_to_f64(self.handler.coordinator.engine.check_writable().is_ok()),
         );
-        page.counter(
+        page.add_counter(
             "sojourn_corrupt_records",
             "Corrupt records found on disk",
             count_to_f64(stats.corrupt_records),
         );
-        page.counter(
+        page.add_counter(
             "sojourn_throttled_writes",
             "Writes delayed by backpressure because a replica in this region had too large a backlog",
             count_to_f64(stats.throttled_writes),
@@ -174,14 +185,14 @@ impl Metrics {
 
     /// Returns an upper bound on the age of the writes that this node is missing.
     #[must_use]
-    pub fn lag(&self) -> Duration {
-        self.handler.replication.lag()
+    pub fn catch_up_lag(&self) -> Duration {
+        self.handler.replication.replication_lag()
     }
 
     fn add_replication_metrics(&self, page: &mut MetricsPage, membership: &Membership) {
         let replication = &self.handler.replication;
-        let peers = replication.peers();
-        let per_peer = |value: fn(&PeerState) -> f64| -> Vec<(Labels, f64)> {
+        let peers = replication.peer_states();
+        let per_peer = |value: fn(&PeerState) -> f64| -> Vec<(MetricLabels, f64)> {
             let named = peers.iter().filter_map(|peer| Some((peer, membership.nodes.get(&peer.replica)?)));
             named
                 .map(|(peer, node)| {
@@ -189,56 +200,60 @@ impl Metrics {
                 })
                 .collect()
         };
-        page.gauges(
+        page.add_labeled_gauge(
             "sojourn_peer_connected",
             "1 if the replication link to the peer is up, otherwise 0",
             per_peer(|peer| bool_to_f64(peer.connected)),
         );
-        page.gauges(
+        page.add_labeled_gauge(
             "sojourn_peer_lag_seconds",
             "Replication lag: age of the oldest write that the peer has not acknowledged",
             per_peer(|peer| count_to_f64(peer.lag_ms) / 1e3),
         );
-        page.gauges(
+        page.add_labeled_gauge(
             "sojourn_peer_buffered_bytes",
             "Size of the writes that are queued for the peer or in flight to it",
             per_peer(|peer| count_to_f64(peer.buffered_bytes)),
         );
-        page.gauges(
+        page.add_labeled_gauge(
             "sojourn_peer_round_trip_seconds",
             "Most recently measured round-trip time to the peer",
             per_peer(|peer| count_to_f64(peer.round_trip_us.unwrap_or_default()) / 1e6),
         );
-        page.gauges(
+        page.add_labeled_gauge(
             "sojourn_revocations_age_seconds",
             "Revocation lag: logouts in the region within this time may be missing on this node; +Inf if \
              unknown",
             self.handler.revocation_lag_by_region().into_iter().map(revocation_lag_sample).collect(),
         );
-        page.gauge(
+        page.add_gauge(
             "sojourn_started_from_old_snapshot",
             "1 if this node started from an older disk state than its peers last saw, otherwise 0",
-            f64::from(self.handler.coordinator.engine.subscribe_rollbacks().borrow().is_some()),
+            f64::from(self.handler.coordinator.engine.subscribe_disk_rollbacks().borrow().is_some()),
         );
-        page.gauge(
+        page.add_gauge(
             "sojourn_catch_up_lag_seconds",
             "Upper bound on the age of writes that this node is missing; the value that /readyz?max_lag= \
              checks",
-            self.lag().as_secs_f64(),
+            self.catch_up_lag().as_secs_f64(),
         );
-        page.gauge(
+        page.add_gauge(
             "sojourn_differing_partitions",
             "Partitions whose records differ from another replica's even though the version vectors match",
-            count_to_f64(replication.differing_partitions() as u64),
+            count_to_f64(replication.differing_partition_count() as u64),
         );
         let sent = replication.sent_bytes();
-        let sent = [("writes", sent.writes()), ("gossip", sent.gossip()), ("repair", sent.repair())];
-        page.counters(
+        let sent = [
+            ("writes", sent.write_bytes()),
+            ("gossip", sent.gossip_bytes()),
+            ("repair", sent.repair_bytes()),
+        ];
+        page.add_labeled_counter(
             "sojourn_sent_bytes",
             "Bytes sent to other nodes before TLS, by purpose: writes, gossip, or repair with whole records",
             labeled_samples("purpose", sent),
         );
-        page.counter(
+        page.add_counter(
             "sojourn_wan_sent_bytes",
             "Bytes sent to nodes in other regions before TLS",
             count_to_f64(replication.wan_sent_bytes_total()),
@@ -252,39 +267,45 @@ impl Metrics {
         let info = membership.nodes.get(&local_id).map(|node| {
             (vec![("node", node.name.clone()), ("node_region", node.region.clone()), version], 1.0)
         });
-        page.gauges(
+        page.add_labeled_gauge(
             "sojourn_node_info",
             "Always 1; the labels give the node's name, region and version",
             info.into_iter().collect(),
         );
-        page.gauge(
+        page.add_gauge(
             "sojourn_ready",
             "1 if this node is ready to serve traffic, otherwise 0",
-            bool_to_f64(handler.coordinator.readiness.is_ready() && handler.coordinator.engine.is_current()),
+            bool_to_f64(
+                handler.coordinator.readiness.is_ready() && handler.coordinator.engine.is_caught_up(),
+            ),
         );
-        page.gauge(
+        page.add_gauge(
             "sojourn_clock_offset_seconds",
             "Offset of this node's clock from its peers' clocks; positive if this node is ahead",
             handler.coordinator.engine.clock_offset_ms() as f64 / 1e3,
         );
-        page.gauge(
+        page.add_gauge(
             "sojourn_certificate_expiry_timestamp_seconds",
             "Expiry time of this node's certificate, as a Unix timestamp",
             count_to_f64(self.tls.expires_at_ms()) / 1e3,
         );
-        page.gauge(
+        page.add_gauge(
             "sojourn_raft_leader",
             "1 if this node is the Raft leader, otherwise 0",
             bool_to_f64(membership.leader == Some(local_id)),
         );
-        page.gauge("sojourn_raft_term", "Current Raft term", count_to_f64(membership.term));
-        page.gauge(
+        page.add_gauge("sojourn_raft_term", "Current Raft term", count_to_f64(membership.term));
+        page.add_gauge(
             "sojourn_layout_version",
             "Version of the partition layout that this node is using",
             count_to_f64(membership.layout.version),
         );
-        page.gauge("sojourn_cores", "CPU cores available to the process", f64::from(self.handler.cores));
-        page.counter(
+        page.add_gauge(
+            "sojourn_cores",
+            "CPU cores available to the process",
+            f64::from(self.handler.cpu_cores),
+        );
+        page.add_counter(
             "sojourn_cpu_seconds",
             "CPU time used by the process",
             count_to_f64(handler.coordinator.env.clock.cpu_us()) / 1e6,
@@ -293,15 +314,16 @@ impl Metrics {
 }
 
 /// Converts a region's revocation lag to a sample in seconds. An unknown lag is reported as infinity.
-fn revocation_lag_sample((region, age): (String, Option<Duration>)) -> (Labels, f64) {
+fn revocation_lag_sample((region, age): (String, Option<Duration>)) -> (MetricLabels, f64) {
     (vec![("region", region)], age.map_or(f64::INFINITY, |age| age.as_secs_f64()))
 }
 
-fn latency_histogram(observed: HistogramSnapshot) -> (Labels, HistogramData) {
+fn latency_histogram(observed: HistogramSnapshot) -> (MetricLabels, HistogramData) {
     let HistogramSnapshot { method, succeeded, counts, sum_us } = observed;
     let outcome = if succeeded { "success" } else { "error" };
-    let bounds = BOUNDS_US.into_iter().map(|bound_us| count_to_f64(bound_us) / 1e6).chain([f64::MAX]);
-    let buckets = HistogramData { sum: count_to_f64(sum_us) / 1e6, counts: bounds.zip(counts).collect() };
+    let bounds =
+        LATENCY_BUCKET_BOUNDS_US.into_iter().map(|bound_us| count_to_f64(bound_us) / 1e6).chain([f64::MAX]);
+    let buckets = HistogramData { sum: count_to_f64(sum_us) / 1e6, buckets: bounds.zip(counts).collect() };
     (vec![("method", method.to_owned()), ("outcome", outcome.to_owned())], buckets)
 }
 
@@ -309,7 +331,7 @@ fn latency_histogram(observed: HistogramSnapshot) -> (Labels, HistogramData) {
 fn labeled_samples<Value: Into<String>>(
     label: &'static str,
     counts: impl IntoIterator<Item = (Value, u64)>,
-) -> Vec<(Labels, f64)> {
+) -> Vec<(MetricLabels, f64)> {
     counts.into_iter().map(|(value, count)| (vec![(label, value.into())], count_to_f64(count))).collect()
 }
 
@@ -320,4 +342,12 @@ fn bool_to_f64(condition: bool) -> f64 {
 /// Converts a count to the floating-point type that Prometheus uses for all values.
 fn count_to_f64(count: u64) -> f64 {
     count as f64
+}
+
+impl Metrics {
+    #[deprecated(note = "renamed to `render_text`")]
+    #[doc(hidden)]
+    pub async fn text(&self) -> Result<String, std::fmt::Error> {
+        self.render_text().await
+    }
 }

@@ -11,29 +11,29 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
 /// The label names and values that identify one sample of a metric.
-pub(super) type Labels = Vec<(&'static str, String)>;
+pub(super) type MetricLabels = Vec<(&'static str, String)>;
 
 /// The data of one histogram: the sum of all observations, and each bucket's upper bound and count. The
 /// counts are not cumulative.
 #[derive(Clone, Debug)]
 pub(super) struct HistogramData {
     pub(super) sum: f64,
-    pub(super) counts: Vec<(f64, u64)>,
+    pub(super) buckets: Vec<(f64, u64)>,
 }
 
 #[derive(Debug)]
-enum Samples {
+enum MetricSamples {
     /// The samples of a counter metric. The encoder appends `_total` to the metric's name.
-    Counters(Vec<(Labels, f64)>),
-    Gauges(Vec<(Labels, f64)>),
-    Histograms(Vec<(Labels, HistogramData)>),
+    Counters(Vec<(MetricLabels, f64)>),
+    Gauges(Vec<(MetricLabels, f64)>),
+    Histograms(Vec<(MetricLabels, HistogramData)>),
 }
 
 #[derive(Debug)]
 struct Metric {
     name: &'static str,
     help: &'static str,
-    samples: Samples,
+    samples: MetricSamples,
 }
 
 /// The metrics that were collected for one scrape.
@@ -44,33 +44,43 @@ pub(super) struct MetricsPage {
 
 impl MetricsPage {
     /// Adds a counter without labels. `name` must not include the `_total` suffix.
-    pub(super) fn counter(&mut self, name: &'static str, help: &'static str, value: f64) {
-        self.counters(name, help, vec![(Labels::new(), value)]);
+    pub(super) fn add_counter(&mut self, name: &'static str, help: &'static str, value: f64) {
+        self.add_labeled_counter(name, help, vec![(MetricLabels::new(), value)]);
     }
 
     /// Adds a counter with one sample for each label set.
-    pub(super) fn counters(&mut self, name: &'static str, help: &'static str, values: Vec<(Labels, f64)>) {
-        self.metrics.push(Metric { name, help, samples: Samples::Counters(values) });
-    }
-
-    /// Adds a gauge without labels.
-    pub(super) fn gauge(&mut self, name: &'static str, help: &'static str, value: f64) {
-        self.gauges(name, help, vec![(Labels::new(), value)]);
-    }
-
-    /// Adds a gauge with one sample for each label set.
-    pub(super) fn gauges(&mut self, name: &'static str, help: &'static str, values: Vec<(Labels, f64)>) {
-        self.metrics.push(Metric { name, help, samples: Samples::Gauges(values) });
-    }
-
-    /// Adds a histogram with one series for each label set.
-    pub(super) fn histograms(
+    pub(super) fn add_labeled_counter(
         &mut self,
         name: &'static str,
         help: &'static str,
-        values: Vec<(Labels, HistogramData)>,
+        values: Vec<(MetricLabels, f64)>,
     ) {
-        self.metrics.push(Metric { name, help, samples: Samples::Histograms(values) });
+        self.metrics.push(Metric { name, help, samples: MetricSamples::Counters(values) });
+    }
+
+    /// Adds a gauge without labels.
+    pub(super) fn add_gauge(&mut self, name: &'static str, help: &'static str, value: f64) {
+        self.add_labeled_gauge(name, help, vec![(MetricLabels::new(), value)]);
+    }
+
+    /// Adds a gauge with one sample for each label set.
+    pub(super) fn add_labeled_gauge(
+        &mut self,
+        name: &'static str,
+        help: &'static str,
+        values: Vec<(MetricLabels, f64)>,
+    ) {
+        self.metrics.push(Metric { name, help, samples: MetricSamples::Gauges(values) });
+    }
+
+    /// Adds a histogram with one series for each label set.
+    pub(super) fn add_labeled_histogram(
+        &mut self,
+        name: &'static str,
+        help: &'static str,
+        values: Vec<(MetricLabels, HistogramData)>,
+    ) {
+        self.metrics.push(Metric { name, help, samples: MetricSamples::Histograms(values) });
     }
 
     /// Renders the metrics in the OpenMetrics text format.
@@ -87,20 +97,22 @@ impl Collector for MetricsPage {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         for Metric { name, help, samples } in &self.metrics {
             let kind = match samples {
-                Samples::Counters(_) => MetricType::Counter,
-                Samples::Gauges(_) => MetricType::Gauge,
-                Samples::Histograms(_) => MetricType::Histogram,
+                MetricSamples::Counters(_) => MetricType::Counter,
+                MetricSamples::Gauges(_) => MetricType::Gauge,
+                MetricSamples::Histograms(_) => MetricType::Histogram,
             };
             // The encoder appends a period to the help text.
             let metric_encoder = encoder.encode_descriptor(name, help, None, kind)?;
             match samples {
-                Samples::Counters(values) => {
+                MetricSamples::Counters(values) => {
                     encode_samples(metric_encoder, values, |value| ConstCounter::new(*value))?
                 }
-                Samples::Gauges(values) => {
+                MetricSamples::Gauges(values) => {
                     encode_samples(metric_encoder, values, |value| ConstGauge::new(*value))?
                 }
-                Samples::Histograms(values) => encode_samples(metric_encoder, values, HistogramData::clone)?,
+                MetricSamples::Histograms(values) => {
+                    encode_samples(metric_encoder, values, HistogramData::clone)?
+                }
             }
         }
         Ok(())
@@ -109,7 +121,7 @@ impl Collector for MetricsPage {
 
 fn encode_samples<Value, Encoded: EncodeMetric>(
     mut encoder: MetricEncoder<'_>,
-    samples: &[(Labels, Value)],
+    samples: &[(MetricLabels, Value)],
     to_metric: impl Fn(&Value) -> Encoded,
 ) -> fmt::Result {
     for (labels, value) in samples {
@@ -123,8 +135,8 @@ fn encode_samples<Value, Encoded: EncodeMetric>(
 
 impl EncodeMetric for HistogramData {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        let count = self.counts.iter().map(|(_, count)| count).sum();
-        encoder.encode_histogram::<Labels>(self.sum, count, &self.counts, None)
+        let count = self.buckets.iter().map(|(_, count)| count).sum();
+        encoder.encode_histogram::<MetricLabels>(self.sum, count, &self.buckets, None)
     }
 
     fn metric_type(&self) -> MetricType {

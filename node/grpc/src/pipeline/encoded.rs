@@ -12,48 +12,48 @@ use prost::encoding::{WireType, encode_varint, encoded_len_varint, message};
 use sojourn_model::session::view::ContentEntry;
 use sojourn_model::session::{AuthView, DecodeError, Key, ValueKind, ValueView, varint};
 use sojourn_proto::session::v1 as pb;
-use sojourn_service::coordinator::LiveRecord;
+use sojourn_service::coordinator::LiveSessionRecord;
 
 use super::ResponseBatch;
 use crate::convert;
 
 /// The field number of `replies` in `PipelineResponse`.
-const REPLIES_FIELD: u8 = 1;
+const REPLIES_FIELD_NUMBER: u8 = 1;
 
 /// A batch of responses in protobuf wire format.
 #[derive(Default)]
-pub(super) struct EncodedBatch {
+pub(super) struct EncodedResponseBatch {
     buffer: Vec<u8>,
     /// The size of the previous message, in bytes. The buffer for the next message is preallocated to this
     /// size.
     previous_message_bytes: usize,
 }
 
-impl EncodedBatch {
-    fn reserved_buffer(&mut self) -> &mut Vec<u8> {
+impl EncodedResponseBatch {
+    fn preallocated_buffer(&mut self) -> &mut Vec<u8> {
         self.buffer.reserve(std::mem::take(&mut self.previous_message_bytes));
         &mut self.buffer
     }
 }
 
-impl ResponseBatch for EncodedBatch {
+impl ResponseBatch for EncodedResponseBatch {
     type Message = Bytes;
 
-    fn push_read(
+    fn push_read_response(
         &mut self,
         id: u64,
-        record: LiveRecord<'_>,
+        record: LiveSessionRecord<'_>,
         causal_token: &[u8],
         key: &Key,
         replica_id: u32,
     ) -> Result<(), DecodeError> {
         let original_len = self.buffer.len();
-        let encoded = put_read_reply(self.reserved_buffer(), id, record, causal_token, key, replica_id);
+        let encoded = put_read_reply(self.preallocated_buffer(), id, record, causal_token, key, replica_id);
         encoded.inspect_err(|_| self.buffer.truncate(original_len))
     }
 
     fn push(&mut self, reply: pb::PipelineReply) {
-        message::encode(REPLIES_FIELD.into(), &reply, self.reserved_buffer());
+        message::encode(REPLIES_FIELD_NUMBER.into(), &reply, self.preallocated_buffer());
     }
 
     fn size_bytes(&self) -> usize {
@@ -75,30 +75,30 @@ impl ResponseBatch for EncodedBatch {
 fn put_read_reply(
     out: &mut Vec<u8>,
     id: u64,
-    mut record: LiveRecord<'_>,
+    mut record: LiveSessionRecord<'_>,
     causal_token: &[u8],
     key: &Key,
     replica_id: u32,
 ) -> Result<(), DecodeError> {
-    let LiveRecord { id_replaced, now_ms: answered_at_ms, .. } = record;
-    let staleness = std::mem::take(&mut record.staleness);
-    put_message(out, REPLIES_FIELD, |out| {
+    let LiveSessionRecord { is_id_replaced, checked_at_ms: answered_at_ms, .. } = record;
+    let staleness = std::mem::take(&mut record.revocation_lags);
+    put_nested_message(out, REPLIES_FIELD_NUMBER, |out| {
         put_nonzero_varint(out, 1, id);
-        put_message(out, 3, |out| {
-            put_message(out, 1, |out| put_session(out, record, key))?;
+        put_nested_message(out, 3, |out| {
+            put_nested_message(out, 1, |out| put_session(out, record, key))?;
             put_nonempty_bytes(out, 2, causal_token);
             put_nonzero_varint(out, 3, replica_id.into());
-            put_nonzero_varint(out, 4, id_replaced.into());
+            put_nonzero_varint(out, 4, is_id_replaced.into());
             staleness
                 .into_iter()
-                .for_each(|region| message::encode(5, &convert::encode_staleness(region), out));
+                .for_each(|region| message::encode(5, &convert::encode_region_staleness(region), out));
             put_nonzero_varint(out, 6, answered_at_ms);
             Ok(())
         })
     })
 }
 
-fn put_session(out: &mut Vec<u8>, mut record: LiveRecord<'_>, key: &Key) -> Result<(), DecodeError> {
+fn put_session(out: &mut Vec<u8>, mut record: LiveSessionRecord<'_>, key: &Key) -> Result<(), DecodeError> {
     let view = &record.view;
     let rotated_at_ms = record.rotated_at_ms();
     put_nonempty_bytes(out, 1, view.namespace().as_bytes());
@@ -108,12 +108,12 @@ fn put_session(out: &mut Vec<u8>, mut record: LiveRecord<'_>, key: &Key) -> Resu
     put_nonzero_varint(out, 5, view.last_seen_ms());
     put_nonzero_varint(out, 6, record.expires_at_ms);
     if let Some(auth) = &record.auth {
-        put_message(out, 7, |out| put_auth(out, auth));
+        put_nested_message(out, 7, |out| put_auth(out, auth));
     }
     let mut counters = BTreeMap::new();
     let mut sets = BTreeMap::new();
     let mut skip_first_attribute = sojourn_model::injected_bug!(CopiedReadLacksAnAttribute);
-    record.view.for_each_entry(record.attributes, |entry| match entry {
+    record.view.for_each_entry(record.selected_attributes, |entry| match entry {
         ContentEntry::Attribute(..) if std::mem::take(&mut skip_first_attribute) => {}
         ContentEntry::Attribute(name, value) => put_attribute(out, name, value),
         ContentEntry::Counter(name, sum) => drop(counters.insert(name.to_owned(), sum)),
@@ -131,7 +131,7 @@ fn put_session(out: &mut Vec<u8>, mut record: LiveRecord<'_>, key: &Key) -> Resu
 
 fn put_auth(out: &mut Vec<u8>, auth: &AuthView<'_>) {
     put_nonempty_bytes(out, 1, auth.principal.as_bytes());
-    put_nonzero_varint(out, 2, auth.level.into());
+    put_nonzero_varint(out, 2, auth.assurance_level.into());
     auth.methods.iter().for_each(|method| put_bytes(out, 3, method.as_bytes()));
     put_nonzero_varint(out, 4, auth.auth_time_ms);
     auth.roles.iter().for_each(|role| put_bytes(out, 5, role.as_bytes()));
@@ -161,7 +161,7 @@ fn put_attribute(out: &mut Vec<u8>, name: &str, value: ValueView<'_>) {
 /// Appends a nested protobuf message whose length is not known in advance. Reserves two bytes for the length
 /// prefix, which suits most messages. If the prefix needs a different size, moves the message's bytes
 /// afterward.
-fn put_message<T>(out: &mut Vec<u8>, tag: u8, put: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+fn put_nested_message<T>(out: &mut Vec<u8>, tag: u8, put: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     // 0x80 is the smallest length whose varint takes two bytes.
     put_field_header(out, tag, 0x80);
     let start = out.len();
@@ -229,13 +229,13 @@ mod tests {
                     let staleness = staleness_ms.iter().map(region).collect();
                     let auth = view.take_login().unwrap();
                     let expires_at_ms = view.expires_at_ms();
-                    LiveRecord { view, auth, expires_at_ms, id_replaced, now_ms: 5, attributes: &names, staleness }
+                    LiveSessionRecord { view, auth, expires_at_ms, is_id_replaced: id_replaced, checked_at_ms: 5, selected_attributes: &names, revocation_lags: staleness }
                 };
                 let mut copied = Vec::new();
                 put_read_reply(&mut copied, id, live(), &token, &key, 3).unwrap();
                 let answer = ReadResult::from_record(live(), &token).unwrap();
                 let is_asked = |name: &String| names.is_empty() || names.contains(name);
-                let mut asked = LiveRecord { attributes: &[], ..live() }.into_session().unwrap().attributes;
+                let mut asked = LiveSessionRecord { selected_attributes: &[], ..live() }.into_session().unwrap().attributes;
                 asked.retain(|(name, _)| is_asked(name));
                 prop_assert_eq!(&answer.session.attributes, &asked);
                 let message = pb::PipelineReply { id, reply: Some(Reply::Get(convert::encode_get_response(answer, &key, 3))) };

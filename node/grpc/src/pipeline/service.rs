@@ -15,34 +15,34 @@ use tonic::server::{Grpc, NamedService, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 use tower::Service;
 
-use super::PipelineResponses;
-use super::encoded::EncodedBatch;
+use super::PipelineResponseStream;
+use super::encoded::EncodedResponseBatch;
 use crate::session_service::SessionServiceImpl;
 
 const PIPELINE_PATH: &str = "/sojourn.session.v1.SessionService/Pipeline";
 
 /// The `SessionService` server, with a fast path for the `Pipeline` RPC.
 #[derive(Clone)]
-pub(crate) struct PipelineService {
-    sessions: SessionServiceImpl,
+pub(crate) struct PipelinedSessionServer {
+    session_service: SessionServiceImpl,
     generated_server: SessionServiceServer<SessionServiceImpl>,
     message_bytes_max: usize,
 }
 
-impl PipelineService {
-    pub(crate) fn new(sessions: SessionServiceImpl, message_bytes_max: usize) -> Self {
-        let generated_server = SessionServiceServer::new(sessions.clone())
+impl PipelinedSessionServer {
+    pub(crate) fn new(session_service: SessionServiceImpl, message_bytes_max: usize) -> Self {
+        let generated_server = SessionServiceServer::new(session_service.clone())
             .max_decoding_message_size(message_bytes_max)
             .max_encoding_message_size(message_bytes_max);
-        Self { sessions, generated_server, message_bytes_max }
+        Self { session_service, generated_server, message_bytes_max }
     }
 }
 
-impl NamedService for PipelineService {
+impl NamedService for PipelinedSessionServer {
     const NAME: &'static str = <SessionServiceServer<SessionServiceImpl> as NamedService>::NAME;
 }
 
-impl Service<http::Request<Body>> for PipelineService {
+impl Service<http::Request<Body>> for PipelinedSessionServer {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
@@ -55,7 +55,7 @@ impl Service<http::Request<Body>> for PipelineService {
         if request.uri().path() != PIPELINE_PATH {
             return self.generated_server.call(request);
         }
-        let pipeline = PipelineMethod(self.sessions.clone());
+        let pipeline = PipelineRpcHandler(self.session_service.clone());
         let bytes_max = Some(self.message_bytes_max);
         Box::pin(async move {
             let mut grpc = Grpc::new(PipelineCodec).apply_max_message_size_config(bytes_max, bytes_max);
@@ -64,11 +64,11 @@ impl Service<http::Request<Body>> for PipelineService {
     }
 }
 
-struct PipelineMethod(SessionServiceImpl);
+struct PipelineRpcHandler(SessionServiceImpl);
 
-impl StreamingService<PipelineRequest> for PipelineMethod {
+impl StreamingService<PipelineRequest> for PipelineRpcHandler {
     type Response = Bytes;
-    type ResponseStream = PipelineResponses<Streaming<PipelineRequest>, EncodedBatch>;
+    type ResponseStream = PipelineResponseStream<Streaming<PipelineRequest>, EncodedResponseBatch>;
     type Future = std::future::Ready<Result<Response<Self::ResponseStream>, Status>>;
 
     fn call(&mut self, request: Request<Streaming<PipelineRequest>>) -> Self::Future {

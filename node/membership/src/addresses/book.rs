@@ -132,7 +132,7 @@ impl AddressBook {
 
     /// Returns the version number of this node's own entry in the address book, or 0 if there is no such
     /// entry.
-    pub(crate) fn local_version(&self) -> u64 {
+    pub(crate) fn local_announcement_version(&self) -> u64 {
         self.own.and_then(|own| self.announcements.get(&own)).map_or(0, |own| own.number)
     }
 

@@ -15,7 +15,7 @@ use crate::disk::{self, Disk};
 /// key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct SavedContacts {
+pub(crate) struct SavedPeerAddresses {
     /// Whether the cluster is known to exist. If so, this node may join the cluster, but must never bootstrap
     /// it.
     pub(crate) cluster_exists: bool,
@@ -28,14 +28,15 @@ pub(crate) struct SavedContacts {
     pub(crate) callers: BTreeSet<String>,
 }
 
-impl SavedContacts {
+impl SavedPeerAddresses {
     /// Loads the saved peer addresses. Returns an empty value if none were saved or they cannot be decoded,
     /// which is safe because peers send their addresses again.
     pub(crate) async fn load(disk: &Disk) -> Result<Self, StoreError> {
-        let Some(keys::Contacts(bytes)) = disk.run(keys::Contacts::get).await? else {
+        let Some(keys::SavedPeerAddresses(bytes)) = disk.run_on_store(keys::SavedPeerAddresses::get).await?
+        else {
             return Ok(Self::default());
         };
-        Ok(disk::decode(&bytes).unwrap_or_else(|error| {
+        Ok(disk::decode_json(&bytes).unwrap_or_else(|error| {
             sojourn_base::warn!(
                 %error,
                 "cannot decode the saved peer addresses; they will be requested from other nodes"
@@ -46,7 +47,7 @@ impl SavedContacts {
 
     pub(crate) async fn save(&self, disk: &Disk) -> Result<(), StoreError> {
         let mut batch = Batch::default();
-        keys::Contacts(disk::encode(self)?).put(&mut batch);
-        disk.write(batch).await
+        keys::SavedPeerAddresses(disk::encode_json(self)?).put(&mut batch);
+        disk.write_and_sync(batch).await
     }
 }

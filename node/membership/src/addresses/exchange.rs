@@ -16,7 +16,7 @@ use sojourn_model::session::ReplicaId;
 use sojourn_proto::membership::v1::{self as pb, MeetResponse};
 use tokio::sync::{Notify, watch};
 
-use super::{AddressBook, Announcement, SavedContacts};
+use super::{AddressBook, Announcement, SavedPeerAddresses};
 use crate::core::{Backoff, MembershipCore};
 use crate::disk::Disk;
 use crate::raft_types::RaftPeer;
@@ -27,51 +27,51 @@ use crate::{Membership, NodeState};
 pub(crate) struct AddressExchange {
     /// The latest known address of each node, in a watch channel so that other tasks can subscribe to
     /// changes.
-    pub(crate) book: watch::Sender<AddressBook>,
+    pub(crate) address_book: watch::Sender<AddressBook>,
     /// The peers with which this node has exchanged addresses since it started. A peer is taken out of the
     /// set when the connection to it is lost, so that it is contacted again.
     contacted_peers: Mutex<BTreeSet<ReplicaId>>,
-    peer_lost: Notify,
+    peer_disconnected_signal: Notify,
     disk: Disk,
-    saved_contacts: tokio::sync::Mutex<SavedContacts>,
+    addresses_on_disk: tokio::sync::Mutex<SavedPeerAddresses>,
 }
 
 impl AddressExchange {
     /// Creates the state of the address exchange from the peer addresses that were loaded from disk.
-    pub(crate) fn new(disk: Disk, saved_contacts: SavedContacts) -> Self {
-        let book = watch::Sender::new(saved_contacts.book.clone());
+    pub(crate) fn new(disk: Disk, addresses_on_disk: SavedPeerAddresses) -> Self {
+        let address_book = watch::Sender::new(addresses_on_disk.book.clone());
         let contacted_peers = Mutex::default();
-        let peer_lost = Notify::new();
-        let saved_contacts = tokio::sync::Mutex::new(saved_contacts);
-        Self { book, contacted_peers, peer_lost, disk, saved_contacts }
+        let peer_disconnected_signal = Notify::new();
+        let addresses_on_disk = tokio::sync::Mutex::new(addresses_on_disk);
+        Self { address_book, contacted_peers, peer_disconnected_signal, disk, addresses_on_disk }
     }
 
     /// Records that the connection to a peer was lost, so that the background task exchanges addresses with
     /// that peer again.
-    pub(crate) fn mark_lost(&self, replica: ReplicaId) {
+    pub(crate) fn mark_peer_disconnected(&self, replica: ReplicaId) {
         self.contacted_peers.lock().remove(&replica);
-        self.peer_lost.notify_one();
+        self.peer_disconnected_signal.notify_one();
     }
 
     /// Returns whether this node has exchanged addresses with `replica`. The exchange includes cluster key
     /// fingerprints, so the peer's fingerprint is then known, unless the peer runs a release that does not
     /// send one.
-    pub(crate) fn has_contacted(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn has_exchanged_addresses_with(&self, replica: ReplicaId) -> bool {
         self.contacted_peers.lock().contains(&replica)
     }
 
     /// Merges the node addresses that the peer `from` has sent into the address book, and records that the
     /// exchange with that peer is complete.
     pub(crate) fn receive_announcements(&self, from: ReplicaId, received: Vec<pb::Announcement>) {
-        let version_before = self.book.borrow().local_version();
-        self.book.send_if_modified(|book| {
+        let version_before = self.address_book.borrow().local_announcement_version();
+        self.address_book.send_if_modified(|book| {
             let received = received.into_iter().filter_map(decode_announcement);
             received.fold(false, |changed, (replica, received)| {
                 book.merge_announcement(replica, received) || changed
             })
         });
         let mut contacted = self.contacted_peers.lock();
-        if self.book.borrow().local_version() > version_before {
+        if self.address_book.borrow().local_announcement_version() > version_before {
             // This node has just overridden a wrong announcement about itself, so every peer must be
             // contacted again.
             contacted.clear();
@@ -82,7 +82,7 @@ impl AddressExchange {
 
     /// Returns the members with which this node has not exchanged addresses yet, each with its last known
     /// address.
-    fn pending_peers(
+    fn uncontacted_peers(
         &self,
         membership: &Membership,
         local_replica: ReplicaId,
@@ -125,18 +125,19 @@ impl MembershipCore {
     /// Exchanges known node addresses with every member that has not been contacted yet, and retries with
     /// backoff until each exchange succeeds. Runs until the node shuts down.
     pub(crate) async fn run_address_exchange(self: Arc<Self>) {
-        let mut view = self.view.clone();
-        let mut book = self.address_exchange.book.subscribe();
+        let mut view = self.membership_watch.clone();
+        let mut book = self.address_exchange.address_book.subscribe();
         let mut targets = BTreeMap::new();
         let mut backoff = Backoff::new(&self.config);
         loop {
-            let pending_now = self.address_exchange.pending_peers(&view.borrow_and_update(), self.replica);
+            let pending_now =
+                self.address_exchange.uncontacted_peers(&view.borrow_and_update(), self.local_replica_id);
             if pending_now != targets {
                 (targets, backoff) = (pending_now, Backoff::new(&self.config));
             }
             let attempt = async {
                 self.exchange_with_peers(&targets).await;
-                self.save_contacts_if_changed().await;
+                self.save_peer_addresses_if_changed().await;
                 match targets.is_empty() {
                     true => std::future::pending().await,
                     false => tokio::time::sleep(backoff.next_delay(&self.env)).await,
@@ -148,13 +149,13 @@ impl MembershipCore {
                     () = &mut attempt => break,
                     changed = view.changed() => if changed.is_err() { return },
                     changed = book.changed() => if changed.is_err() { return },
-                    () = self.address_exchange.peer_lost.notified() => {}
+                    () = self.address_exchange.peer_disconnected_signal.notified() => {}
                 }
                 // Restart the attempt if a peer was contacted or an address changed, instead of waiting for
                 // outdated requests. When no peer is pending, restart too, so that the changed address book
                 // is saved.
                 let pending_now =
-                    self.address_exchange.pending_peers(&view.borrow_and_update(), self.replica);
+                    self.address_exchange.uncontacted_peers(&view.borrow_and_update(), self.local_replica_id);
                 if pending_now != targets || targets.is_empty() {
                     break;
                 }
@@ -185,8 +186,8 @@ impl MembershipCore {
         address: &str,
         expect: PeerExpectation,
     ) -> Result<Option<MeetResponse>, crate::MembershipError> {
-        let outgoing = encode_announcements(&self.address_exchange.book.borrow());
-        self.peers.exchange_addresses(address, expect, self.replica, outgoing).await
+        let outgoing = encode_announcements(&self.address_exchange.address_book.borrow());
+        self.peer_clients.exchange_addresses(address, expect, self.local_replica_id, outgoing).await
     }
 
     fn handle_exchange_response(&self, from: ReplicaId, response: Option<MeetResponse>) {
@@ -198,11 +199,12 @@ impl MembershipCore {
 
     /// Saves the known peer addresses and their cached DNS results to disk, if they have changed since the
     /// last save.
-    async fn save_contacts_if_changed(&self) {
-        let book = self.address_exchange.book.borrow().clone();
-        let resolved = self.peers.channels.resolved();
-        let contacts = SavedContacts { cluster_exists: true, book, resolved, ..SavedContacts::default() };
-        let mut saved = self.address_exchange.saved_contacts.lock().await;
+    async fn save_peer_addresses_if_changed(&self) {
+        let book = self.address_exchange.address_book.borrow().clone();
+        let resolved = self.peer_clients.grpc_channels.resolved();
+        let contacts =
+            SavedPeerAddresses { cluster_exists: true, book, resolved, ..SavedPeerAddresses::default() };
+        let mut saved = self.address_exchange.addresses_on_disk.lock().await;
         if *saved == contacts {
             return;
         }

@@ -10,5 +10,5 @@ mod contacts;
 mod exchange;
 
 pub use self::book::{AddressBook, Announcement};
-pub(super) use self::contacts::SavedContacts;
+pub(super) use self::contacts::SavedPeerAddresses;
 pub(super) use self::exchange::{AddressExchange, encode_announcements};

@@ -7,19 +7,19 @@ use std::time::Duration;
 /// What a node has learned so far about whether its cluster already exists. The node collects this
 /// information before it bootstraps a new cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct DiscoveryProgress {
+pub(super) struct ClusterDiscoveryProgress {
     /// The number of configured seed nodes, excluding this node.
     pub(super) seed_count: usize,
     /// The number of seed nodes that have reported that they belong to no cluster.
-    pub(super) seeds_without_cluster: usize,
+    pub(super) clusterless_seed_count: usize,
     /// Whether this node has detected either a member of an existing cluster, or another node that is about
     /// to bootstrap the cluster and has priority.
     pub(super) cluster_exists: bool,
     /// How long this node has been asking the seed nodes whether a cluster exists.
-    pub(super) elapsed: Duration,
+    pub(super) time_since_discovery_start: Duration,
     /// How long this node waits for the seed nodes before it bootstraps the cluster without their
     /// confirmation. With `None`, it never does so.
-    pub(super) bootstrap_wait: Option<Duration>,
+    pub(super) bootstrap_anyway_after: Option<Duration>,
 }
 
 /// The next action of a node that is configured to bootstrap the cluster and has an empty data directory.
@@ -38,17 +38,22 @@ pub(super) enum BootstrapDecision {
 /// Until `bootstrap_anyway_after` has elapsed, the node creates a cluster only if more than half of the other
 /// seed nodes report that none exists. Any two such majorities have a seed node in common. The node does not
 /// count itself, because its empty disk may be the result of data loss.
-pub(super) fn decide_bootstrap(progress: &DiscoveryProgress) -> BootstrapDecision {
-    let DiscoveryProgress { seed_count, seeds_without_cluster, cluster_exists, elapsed, bootstrap_wait } =
-        *progress;
+pub(super) fn decide_bootstrap(progress: &ClusterDiscoveryProgress) -> BootstrapDecision {
+    let ClusterDiscoveryProgress {
+        seed_count,
+        clusterless_seed_count,
+        cluster_exists,
+        time_since_discovery_start,
+        bootstrap_anyway_after,
+    } = *progress;
     if sojourn_model::injected_bug!(FounderFoundsAgain) {
         return BootstrapDecision::Bootstrap;
     }
     if cluster_exists {
         return BootstrapDecision::Join;
     }
-    let has_majority = 2 * seeds_without_cluster > seed_count;
-    let has_waited = bootstrap_wait.is_some_and(|limit| elapsed >= limit);
+    let has_majority = 2 * clusterless_seed_count > seed_count;
+    let has_waited = bootstrap_anyway_after.is_some_and(|limit| time_since_discovery_start >= limit);
     if has_majority || has_waited { BootstrapDecision::Bootstrap } else { BootstrapDecision::Wait }
 }
 
@@ -58,17 +63,17 @@ mod tests {
 
     fn discovery_progress(
         seed_count: usize,
-        seeds_without_cluster: usize,
+        clusterless_seed_count: usize,
         waited_ms: u64,
-    ) -> DiscoveryProgress {
-        let elapsed = Duration::from_millis(waited_ms);
-        let bootstrap_wait = None;
-        DiscoveryProgress {
+    ) -> ClusterDiscoveryProgress {
+        let time_since_discovery_start = Duration::from_millis(waited_ms);
+        let bootstrap_anyway_after = None;
+        ClusterDiscoveryProgress {
             seed_count,
-            seeds_without_cluster,
+            clusterless_seed_count,
             cluster_exists: false,
-            elapsed,
-            bootstrap_wait,
+            time_since_discovery_start,
+            bootstrap_anyway_after,
         }
     }
 
@@ -90,14 +95,14 @@ mod tests {
 
     #[test]
     fn node_without_seeds_waits_before_bootstrapping() {
-        let alone = |waited_ms| DiscoveryProgress {
-            bootstrap_wait: Some(Duration::from_secs(2)),
+        let alone = |waited_ms| ClusterDiscoveryProgress {
+            bootstrap_anyway_after: Some(Duration::from_secs(2)),
             ..discovery_progress(0, 0, waited_ms)
         };
         assert_eq!(decide_bootstrap(&alone(1_999)), BootstrapDecision::Wait);
         assert_eq!(decide_bootstrap(&alone(2_000)), BootstrapDecision::Bootstrap);
         assert_eq!(
-            decide_bootstrap(&DiscoveryProgress { cluster_exists: true, ..alone(2_000) }),
+            decide_bootstrap(&ClusterDiscoveryProgress { cluster_exists: true, ..alone(2_000) }),
             BootstrapDecision::Join
         );
     }
@@ -105,7 +110,10 @@ mod tests {
     #[test]
     fn joins_if_any_cluster_member_is_detected() {
         assert_eq!(
-            decide_bootstrap(&DiscoveryProgress { cluster_exists: true, ..discovery_progress(3, 3, 0) }),
+            decide_bootstrap(&ClusterDiscoveryProgress {
+                cluster_exists: true,
+                ..discovery_progress(3, 3, 0)
+            }),
             BootstrapDecision::Join
         );
     }

@@ -7,9 +7,9 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use sojourn_base::env::Environment;
 use sojourn_model::session::ReplicaId;
 
-use super::decision::{BootstrapDecision, DiscoveryProgress, decide_bootstrap};
-use super::startup_service::{ClusterEvidence, StartupService};
-use crate::addresses::SavedContacts;
+use super::decision::{BootstrapDecision, ClusterDiscoveryProgress, decide_bootstrap};
+use super::startup_service::{ExistingClusterEvidence, StartupService};
+use crate::addresses::SavedPeerAddresses;
 use crate::core::Backoff;
 use crate::disk::Disk;
 use crate::peers::PeerClients;
@@ -18,16 +18,16 @@ use crate::{ClusterState, JoinCandidate, LocalNode, MembershipConfig, Membership
 
 /// How long a node that is waiting to bootstrap the cluster delays its first warning about seed nodes that
 /// have not responded.
-const FIRST_REPORT_DELAY: Duration = Duration::from_secs(2);
+const MISSING_SEEDS_FIRST_WARNING_DELAY: Duration = Duration::from_secs(2);
 /// How often a node that is waiting to bootstrap the cluster repeats its warning about seed nodes that have
 /// not responded.
-const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+const MISSING_SEEDS_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The inputs that a node needs to join or bootstrap a cluster.
-pub(crate) struct Enrollment<'a> {
+pub(crate) struct EnrollmentContext<'a> {
     pub(crate) local_node: &'a LocalNode,
-    pub(crate) candidate: &'a JoinCandidate,
-    pub(crate) peers: &'a PeerClients,
+    pub(crate) join_candidate: &'a JoinCandidate,
+    pub(crate) peer_clients: &'a PeerClients,
     pub(crate) config: &'a MembershipConfig,
     pub(crate) env: &'a Environment,
     pub(crate) disk: &'a Disk,
@@ -41,19 +41,19 @@ pub(crate) struct Enrollment<'a> {
 type ReplicaAssignment = (ReplicaId, ClusterState);
 
 /// The result of searching for an existing cluster, which a node does before it bootstraps a new one.
-enum DiscoveryResult {
+enum ClusterDiscoveryResult {
     /// No cluster exists, so this node bootstraps one.
     NoCluster,
     /// A cluster exists, and a seed node has already admitted this node to it.
     Joined(ReplicaAssignment),
     /// A cluster exists or another node is bootstrapping it, so this node must join.
-    MustJoin(ClusterEvidence),
+    MustJoin(ExistingClusterEvidence),
 }
 
 /// Obtains this node's replica ID by joining the cluster, or by bootstrapping a new one.
 pub(crate) async fn obtain_replica_id(
-    enrollment: &Enrollment<'_>,
-    contacts: &mut SavedContacts,
+    enrollment: &EnrollmentContext<'_>,
+    contacts: &mut SavedPeerAddresses,
 ) -> Result<ReplicaAssignment, MembershipError> {
     let outcome = enrollment.bootstrap_or_join(contacts).await;
     // Add the path of the local key file, which the rejecting peer does not know.
@@ -66,10 +66,10 @@ pub(crate) async fn obtain_replica_id(
     })
 }
 
-impl Enrollment<'_> {
+impl EnrollmentContext<'_> {
     async fn bootstrap_or_join(
         &self,
-        contacts: &mut SavedContacts,
+        contacts: &mut SavedPeerAddresses,
     ) -> Result<ReplicaAssignment, MembershipError> {
         let is_new = !self.has_joined_before && !contacts.cluster_exists;
         let may_bootstrap = self.local_node.bootstrap && is_new;
@@ -79,11 +79,13 @@ impl Enrollment<'_> {
         let mut member = None;
         if may_bootstrap {
             match self.discover_cluster().await? {
-                DiscoveryResult::NoCluster => return Ok((BOOTSTRAP_REPLICA_ID, ClusterState::default())),
-                DiscoveryResult::Joined(assignment) => return Ok(assignment),
-                DiscoveryResult::MustJoin(evidence) => {
-                    contacts.callers.extend(evidence.addresses);
-                    member = evidence.member_name;
+                ClusterDiscoveryResult::NoCluster => {
+                    return Ok((BOOTSTRAP_REPLICA_ID, ClusterState::default()));
+                }
+                ClusterDiscoveryResult::Joined(assignment) => return Ok(assignment),
+                ClusterDiscoveryResult::MustJoin(evidence) => {
+                    contacts.callers.extend(evidence.peer_addresses);
+                    member = evidence.contacting_member_name;
                     // Persist this evidence. Once the node's old replica is removed, members stop contacting
                     // it, and a later start could otherwise bootstrap a second cluster.
                     if member.is_some() {
@@ -103,68 +105,75 @@ impl Enrollment<'_> {
             let cluster_id = self.local_node.cluster_id.clone();
             return Err(MembershipError::DiskLost { name, cluster_id, member });
         }
-        join::join(&join_addresses, self.candidate, self.peers, self.config, self.env).await
+        join::join_with_retries(
+            &join_addresses,
+            self.join_candidate,
+            self.peer_clients,
+            self.config,
+            self.env,
+        )
+        .await
     }
 
     /// Determines whether a cluster already exists, by sending join requests to the seed nodes and watching
     /// for requests from cluster members.
-    async fn discover_cluster(&self) -> Result<DiscoveryResult, MembershipError> {
+    async fn discover_cluster(&self) -> Result<ClusterDiscoveryResult, MembershipError> {
         let seeds: Vec<&String> = self.local_node.other_seeds().collect();
         let mut requests: FuturesUnordered<_> =
             seeds.iter().map(|seed| self.request_join(seed, Backoff::new(self.config), false)).collect();
         let mut seeds_without_cluster = BTreeSet::new();
         let mut seed_has_cluster = false;
         let mut errors = BTreeMap::new();
-        let mut report_at = FIRST_REPORT_DELAY;
+        let mut report_at = MISSING_SEEDS_FIRST_WARNING_DELAY;
         let started_at = self.env.clock.monotonic();
         let join_timeout = Duration::from_millis(self.config.join_timeout_ms);
-        let bootstrap_wait = self.local_node.bootstrap_wait;
-        if let Some(wait) = bootstrap_wait.filter(|wait| !wait.is_zero()) {
+        let bootstrap_anyway_after = self.local_node.bootstrap_wait;
+        if let Some(wait) = bootstrap_anyway_after.filter(|wait| !wait.is_zero()) {
             sojourn_base::info!(?wait, "checking whether the cluster already exists before bootstrapping it");
         }
         loop {
-            let evidence = self.startup_service.evidence();
-            let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
-            let decision = decide_bootstrap(&DiscoveryProgress {
+            let evidence = self.startup_service.cluster_evidence();
+            let time_since_discovery_start = self.env.clock.monotonic().saturating_sub(started_at);
+            let decision = decide_bootstrap(&ClusterDiscoveryProgress {
                 seed_count: seeds.len(),
-                seeds_without_cluster: seeds_without_cluster.len(),
+                clusterless_seed_count: seeds_without_cluster.len(),
                 cluster_exists: seed_has_cluster
                     || evidence.has_rival_bootstrap_node
-                    || evidence.member_name.is_some(),
-                elapsed,
-                bootstrap_wait,
+                    || evidence.contacting_member_name.is_some(),
+                time_since_discovery_start,
+                bootstrap_anyway_after,
             });
             match decision {
-                BootstrapDecision::Bootstrap => return Ok(DiscoveryResult::NoCluster),
-                BootstrapDecision::Join => return Ok(DiscoveryResult::MustJoin(evidence)),
+                BootstrapDecision::Bootstrap => return Ok(ClusterDiscoveryResult::NoCluster),
+                BootstrapDecision::Join => return Ok(ClusterDiscoveryResult::MustJoin(evidence)),
                 BootstrapDecision::Wait => {}
             }
-            if elapsed >= report_at.min(join_timeout) {
+            if time_since_discovery_start >= report_at.min(join_timeout) {
                 let missing = seeds
                     .iter()
                     .map(|seed| seed.as_str())
                     .filter(|seed| !seeds_without_cluster.contains(seed));
                 let detail =
                     format_missing_seeds(missing, &errors, seeds.len() / 2 + 1 - seeds_without_cluster.len());
-                if elapsed >= join_timeout {
+                if time_since_discovery_start >= join_timeout {
                     let timeout_ms = self.config.join_timeout_ms;
                     return Err(MembershipError::JoinTimedOut { timeout_ms, detail });
                 }
                 // With `bootstrap_wait` set, the node will bootstrap without the seeds, and has already
                 // logged that wait above.
-                if bootstrap_wait.is_none() {
+                if bootstrap_anyway_after.is_none() {
                     sojourn_base::warn!("{detail}");
                 }
-                report_at = elapsed + REPORT_INTERVAL;
+                report_at = time_since_discovery_start + MISSING_SEEDS_WARNING_INTERVAL;
             }
-            let next_check = bootstrap_wait
+            let next_check = bootstrap_anyway_after
                 .unwrap_or(join_timeout)
                 .min(join_timeout)
                 .min(report_at)
-                .saturating_sub(elapsed);
+                .saturating_sub(time_since_discovery_start);
             tokio::select! {
                 Some((seed, backoff, response)) = requests.next(), if !requests.is_empty() => match response {
-                    Ok(assignment) => return Ok(DiscoveryResult::Joined(assignment)),
+                    Ok(assignment) => return Ok(ClusterDiscoveryResult::Joined(assignment)),
                     Err(MembershipError::Refused(Refusal::NotFounded)) => {
                         seeds_without_cluster.insert(seed);
                     }
@@ -176,7 +185,7 @@ impl Enrollment<'_> {
                     }
                     Err(permanent_error) => return Err(permanent_error),
                 },
-                () = self.startup_service.wait_for_evidence() => {}
+                () = self.startup_service.wait_for_cluster_evidence() => {}
                 () = tokio::time::sleep(next_check) => {}
             }
         }
@@ -193,7 +202,7 @@ impl Enrollment<'_> {
         if is_retry {
             tokio::time::sleep(backoff.next_delay(self.env)).await;
         }
-        let response = self.peers.join(seed, self.candidate, true).await;
+        let response = self.peer_clients.send_join_request(seed, self.join_candidate, true).await;
         (seed, backoff, response)
     }
 }

@@ -14,50 +14,50 @@ use sojourn_proto::membership::v1::{
 use tokio::sync::Notify;
 use tonic::{Code, Request, Response, Status, async_trait};
 
-use crate::service::{authenticate_node, rejection_status};
+use crate::service::{authenticate_node, refusal_to_status};
 use crate::{LocalNode, Refusal};
 
 /// The value of the gRPC status details in an error response from a node that is still starting. The caller
 /// treats that node as unreachable, because it cannot say yet whether a cluster exists.
-pub(crate) const STARTING_STATUS_DETAILS: &[u8] = b"starting";
+pub(crate) const NODE_STARTING_STATUS_DETAILS: &[u8] = b"starting";
 
 /// Handles membership requests from other nodes until this node has joined or bootstrapped a cluster.
 #[derive(Clone, Default)]
 pub struct StartupService {
-    shared: Arc<StartupShared>,
+    shared_state: Arc<SharedStartupState>,
 }
 
 #[derive(Default)]
-struct StartupShared {
+struct SharedStartupState {
     state: Mutex<StartupState>,
-    evidence_changed: Notify,
+    evidence_changed_signal: Notify,
 }
 
 #[derive(Default)]
 struct StartupState {
     /// This node's settings, if it has never belonged to a cluster. `None` if it has, or if its data
     /// directory has not been checked yet.
-    new_node: Option<NewNode>,
-    evidence: ClusterEvidence,
+    new_node_settings: Option<NewNodeSettings>,
+    cluster_evidence: ExistingClusterEvidence,
 }
 
 /// The settings of a node that has never belonged to a cluster.
-struct NewNode {
-    local: LocalNode,
+struct NewNodeSettings {
+    local_node: LocalNode,
     /// Whether the node will bootstrap the cluster unless it detects an existing one.
     may_bootstrap: bool,
 }
 
 /// Signs that a cluster already exists, which a starting node collects from the requests that it receives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ClusterEvidence {
+pub(crate) struct ExistingClusterEvidence {
     /// The name of a cluster member that contacted this node.
-    pub(crate) member_name: Option<String>,
+    pub(crate) contacting_member_name: Option<String>,
     /// Whether another node is about to bootstrap the same cluster, and has priority because its name sorts
     /// before this node's name.
     pub(crate) has_rival_bootstrap_node: bool,
     /// The node addresses that the incoming requests contained. This node can use them to join the cluster.
-    pub(crate) addresses: BTreeSet<String>,
+    pub(crate) peer_addresses: BTreeSet<String>,
 }
 
 impl StartupService {
@@ -70,18 +70,19 @@ impl StartupService {
     /// Records that this node has never belonged to a cluster. From now on, the service tells joining nodes
     /// that no cluster exists yet.
     pub(crate) fn mark_as_new_node(&self, local: &LocalNode, may_bootstrap: bool) {
-        self.shared.state.lock().new_node = Some(NewNode { local: local.clone(), may_bootstrap });
+        self.shared_state.state.lock().new_node_settings =
+            Some(NewNodeSettings { local_node: local.clone(), may_bootstrap });
     }
 
     /// Returns the signs of an existing cluster that incoming requests have provided so far.
-    pub(crate) fn evidence(&self) -> ClusterEvidence {
-        self.shared.state.lock().evidence.clone()
+    pub(crate) fn cluster_evidence(&self) -> ExistingClusterEvidence {
+        self.shared_state.state.lock().cluster_evidence.clone()
     }
 
     /// Waits until an incoming request shows that a cluster exists, or that another node is bootstrapping
     /// one.
-    pub(crate) async fn wait_for_evidence(&self) {
-        self.shared.evidence_changed.notified().await;
+    pub(crate) async fn wait_for_cluster_evidence(&self) {
+        self.shared_state.evidence_changed_signal.notified().await;
     }
 
     /// Records that a cluster member has contacted this node, which proves that the cluster exists. Returns
@@ -96,13 +97,20 @@ impl StartupService {
             Ok((name, _)) => name,
             Err(status) => return status,
         };
-        let mut state = self.shared.state.lock();
-        if state.new_node.as_ref().is_some_and(|newcomer| newcomer.local.cluster_id == cluster_id) {
-            state.evidence.member_name = Some(name);
-            state.evidence.addresses.extend(addresses.into_iter().filter(|address| !address.is_empty()));
-            self.shared.evidence_changed.notify_one();
+        let mut state = self.shared_state.state.lock();
+        if state
+            .new_node_settings
+            .as_ref()
+            .is_some_and(|newcomer| newcomer.local_node.cluster_id == cluster_id)
+        {
+            state.cluster_evidence.contacting_member_name = Some(name);
+            state
+                .cluster_evidence
+                .peer_addresses
+                .extend(addresses.into_iter().filter(|address| !address.is_empty()));
+            self.shared_state.evidence_changed_signal.notify_one();
         }
-        starting_status()
+        node_starting_status()
     }
 
     fn record_raft_request(&self, request: &Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
@@ -111,8 +119,8 @@ impl StartupService {
     }
 }
 
-fn starting_status() -> Status {
-    Status::with_details(Code::Unavailable, "this node is starting", STARTING_STATUS_DETAILS.into())
+fn node_starting_status() -> Status {
+    Status::with_details(Code::Unavailable, "this node is starting", NODE_STARTING_STATUS_DETAILS.into())
 }
 
 #[async_trait]
@@ -120,37 +128,41 @@ impl MembershipService for StartupService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let (name, _) = authenticate_node(&request)?;
         let join_request = request.into_inner();
-        let mut state = self.shared.state.lock();
-        let StartupState { new_node: Some(NewNode { local, may_bootstrap }), evidence } = &mut *state else {
-            return Err(starting_status());
+        let mut state = self.shared_state.state.lock();
+        let StartupState {
+            new_node_settings: Some(NewNodeSettings { local_node, may_bootstrap }),
+            cluster_evidence,
+        } = &mut *state
+        else {
+            return Err(node_starting_status());
         };
-        if join_request.cluster_id != local.cluster_id {
-            let local_id = &local.cluster_id;
+        if join_request.cluster_id != local_node.cluster_id {
+            let local_id = &local_node.cluster_id;
             let requested_id = &join_request.cluster_id;
             let message = format!("this node belongs to cluster {local_id:?}, not {requested_id:?}");
             return Err(Status::failed_precondition(message));
         }
-        if name == local.name {
+        if name == local_node.name {
             // The node has reached itself through a seed address that differs from its advertised address.
-            return Err(starting_status());
+            return Err(node_starting_status());
         }
         // Both nodes want to bootstrap. The node whose name sorts first wins, so both sides reach the same
         // decision.
         if *may_bootstrap && join_request.founds {
             // The caller interprets `UNAVAILABLE` as a cluster without a leader, so it joins instead of
             // bootstrapping.
-            if local.name < name {
-                return Err(Status::unavailable(format!("{} is bootstrapping the cluster", local.name)));
+            if local_node.name < name {
+                return Err(Status::unavailable(format!("{} is bootstrapping the cluster", local_node.name)));
             }
-            evidence.has_rival_bootstrap_node = true;
-            evidence.addresses.insert(join_request.address);
-            self.shared.evidence_changed.notify_one();
+            cluster_evidence.has_rival_bootstrap_node = true;
+            cluster_evidence.peer_addresses.insert(join_request.address);
+            self.shared_state.evidence_changed_signal.notify_one();
         }
-        Err(rejection_status(&Refusal::NotFounded))
+        Err(refusal_to_status(&Refusal::NotFounded))
     }
 
     async fn propose(&self, _: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
-        Err(starting_status())
+        Err(node_starting_status())
     }
 
     async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetResponse>, Status> {
@@ -162,8 +174,12 @@ impl MembershipService for StartupService {
             return Err(self.record_member_request(&request, &meet_request.cluster_id, addresses));
         }
         authenticate_node(&request)?;
-        let state = self.shared.state.lock();
-        let local = state.new_node.as_ref().map(|newcomer| &newcomer.local).ok_or_else(starting_status)?;
+        let state = self.shared_state.state.lock();
+        let local = state
+            .new_node_settings
+            .as_ref()
+            .map(|newcomer| &newcomer.local_node)
+            .ok_or_else(node_starting_status)?;
         let key_fingerprint = local.key_fingerprint.map(KeyFingerprint::to_bytes).unwrap_or_default().into();
         Ok(Response::new(MeetResponse { replica_id: 0, key_fingerprint, announcements: Vec::new() }))
     }

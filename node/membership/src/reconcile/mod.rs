@@ -1,6 +1,6 @@
 //! Keeps Raft's voters and learners consistent with the cluster state. Only the leader acts.
 //!
-//! The pure function [`next_step`] chooses one small, idempotent step at a time from the current state. A new
+//! The pure function [`next_reconcile_step`] chooses one small, idempotent step at a time from the current state. A new
 //! leader can therefore continue where the previous leader stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,8 +11,8 @@ use openraft::ChangeMembers;
 use sojourn_model::session::ReplicaId;
 
 use super::core::MembershipCore;
-use super::publish::{is_caught_up, raft_members};
-use super::raft_types::{RaftPeer, raft_id};
+use super::publish::{is_caught_up, is_voter_by_raft_member};
+use super::raft_types::{RaftPeer, to_raft_id};
 use super::{Change, JoinCandidate, Membership, Node, NodeState, desired_voters};
 
 /// One action that the Raft leader takes to make Raft's voters and learners match the cluster's list of
@@ -25,7 +25,7 @@ enum ReconcileStep {
     /// the Raft log.
     AddLearner(ReplicaId),
     /// Make a joining node active, because it has received the entire Raft log.
-    Activate(ReplicaId),
+    ActivateNode(ReplicaId),
     /// Replace the set of Raft voters.
     SetVoters(BTreeSet<ReplicaId>),
     /// Stop replicating the Raft log to a node that was removed from the cluster. This happens once the node
@@ -38,39 +38,39 @@ struct ReconcileInput<'a> {
     is_bootstrapped: bool,
     nodes: &'a BTreeMap<ReplicaId, Node>,
     /// All Raft members, mapped to `true` for voters and `false` for learners.
-    raft_members: &'a BTreeMap<ReplicaId, bool>,
-    caught_up: &'a BTreeSet<ReplicaId>,
+    is_voter_by_replica: &'a BTreeMap<ReplicaId, bool>,
+    caught_up_replicas: &'a BTreeSet<ReplicaId>,
     voters_max: u32,
 }
 
 /// Returns the next action that brings Raft's voters and learners in line with the cluster's list of nodes.
 /// Returns `None` if they already match, or if the leader must wait for a node to catch up.
-fn next_step(input: &ReconcileInput<'_>) -> Option<ReconcileStep> {
-    let ReconcileInput { nodes, raft_members, caught_up, .. } = input;
+fn next_reconcile_step(input: &ReconcileInput<'_>) -> Option<ReconcileStep> {
+    let ReconcileInput { nodes, is_voter_by_replica, caught_up_replicas, .. } = input;
     if !input.is_bootstrapped {
         return Some(ReconcileStep::Bootstrap);
     }
     let current_nodes = || nodes.values().filter(|node| node.state != NodeState::Removed);
-    if let Some(unknown) = current_nodes().find(|node| !raft_members.contains_key(&node.replica)) {
+    if let Some(unknown) = current_nodes().find(|node| !is_voter_by_replica.contains_key(&node.replica)) {
         return Some(ReconcileStep::AddLearner(unknown.replica));
     }
     let mut joining = current_nodes().filter(|node| node.state == NodeState::Joining);
-    if let Some(ready) = joining.find(|node| caught_up.contains(&node.replica)) {
-        return Some(ReconcileStep::Activate(ready.replica));
+    if let Some(ready) = joining.find(|node| caught_up_replicas.contains(&node.replica)) {
+        return Some(ReconcileStep::ActivateNode(ready.replica));
     }
     let voters: BTreeSet<ReplicaId> =
-        raft_members.iter().filter(|(_, votes)| **votes).map(|(id, _)| *id).collect();
+        is_voter_by_replica.iter().filter(|(_, votes)| **votes).map(|(id, _)| *id).collect();
     let desired = desired_voters(nodes, input.voters_max);
     // Promote only nodes that have caught up, because an unresponsive voter could cost the cluster its
     // majority.
-    let safe = desired.difference(&voters).all(|new| caught_up.contains(new));
+    let safe = desired.difference(&voters).all(|new| caught_up_replicas.contains(new));
     if !desired.is_empty() && desired != voters && safe {
         return Some(ReconcileStep::SetVoters(desired));
     }
     let is_removed = |id: &ReplicaId| nodes.get(id).is_some_and(|node| node.state == NodeState::Removed);
-    let mut learners = raft_members.iter().filter(|(_, votes)| !**votes).map(|(id, _)| *id);
+    let mut learners = is_voter_by_replica.iter().filter(|(_, votes)| !**votes).map(|(id, _)| *id);
     // Keep replicating to a removed node until it has the whole log, which is how it learns of its removal.
-    learners.find(|id| is_removed(id) && caught_up.contains(id)).map(ReconcileStep::RemoveLearner)
+    learners.find(|id| is_removed(id) && caught_up_replicas.contains(id)).map(ReconcileStep::RemoveLearner)
 }
 
 /// How long the Raft leader keeps trying to notify an unresponsive node that it was removed. After that, the
@@ -85,7 +85,7 @@ struct PendingRemovalNotices(BTreeMap<ReplicaId, Duration>);
 impl PendingRemovalNotices {
     /// Updates the set of removed nodes that have not learned of their removal. Returns those that the leader
     /// has been trying to notify for at least `REMOVAL_NOTICE_TIMEOUT`.
-    fn update_and_list_expired(
+    fn update_and_list_timed_out_nodes(
         &mut self,
         nodes: &BTreeMap<ReplicaId, Node>,
         caught_up: &BTreeSet<ReplicaId>,
@@ -104,13 +104,13 @@ impl PendingRemovalNotices {
 
 /// Keeps Raft's voters and learners in line with the cluster's list of nodes, whenever this node is the Raft
 /// leader. Runs until the node shuts down.
-pub(super) async fn run(core: Arc<MembershipCore>, bootstrap_node: JoinCandidate) {
+pub(super) async fn run_reconciler(core: Arc<MembershipCore>, bootstrap_node: JoinCandidate) {
     let mut metrics = core.raft.metrics();
-    let mut view = core.view.clone();
+    let mut view = core.membership_watch.clone();
     let interval = Duration::from_millis(core.config.reconcile_interval_ms);
     let mut removal_notices = PendingRemovalNotices::default();
     loop {
-        while let Some(step) = plan_step(&core, &mut removal_notices) {
+        while let Some(step) = plan_step_if_leader(&core, &mut removal_notices) {
             sojourn_base::info!(?step, "reconciling the membership as Raft leader");
             if let Err(detail) = execute_step_with_timeout(&core, &step, &bootstrap_node).await {
                 sojourn_base::info!(?step, detail, "membership reconciliation step failed; will retry");
@@ -131,9 +131,12 @@ pub(super) async fn run(core: Arc<MembershipCore>, bootstrap_node: JoinCandidate
 /// Chooses the next change to Raft's voters and learners, from the current Raft status and membership.
 /// Returns `None` if nothing needs to change, if this node is not the leader, or if it has not applied its
 /// entire log yet.
-fn plan_step(core: &MembershipCore, removal_notices: &mut PendingRemovalNotices) -> Option<ReconcileStep> {
+fn plan_step_if_leader(
+    core: &MembershipCore,
+    removal_notices: &mut PendingRemovalNotices,
+) -> Option<ReconcileStep> {
     let metrics = core.raft.metrics().borrow().clone();
-    let view: Arc<Membership> = core.view.borrow().clone();
+    let view: Arc<Membership> = core.membership_watch.borrow().clone();
     let is_leader = metrics.state.is_leader() && metrics.running_state.is_ok();
     let applied = metrics.last_applied.map_or(0, |last| last.index);
     // Act only on an up-to-date view. Right after an election, entries that earlier leaders committed may not
@@ -144,19 +147,19 @@ fn plan_step(core: &MembershipCore, removal_notices: &mut PendingRemovalNotices)
         }
         return None;
     }
-    let members = raft_members(&metrics);
-    let is_ready = |id: &ReplicaId| is_caught_up(&metrics, *id) && core.passes_key_check(&view, *id);
+    let members = is_voter_by_raft_member(&metrics);
+    let is_ready = |id: &ReplicaId| is_caught_up(&metrics, *id) && core.passes_cluster_key_check(&view, *id);
     let mut caught_up: BTreeSet<ReplicaId> = members.keys().copied().filter(is_ready).collect();
     // Treat unresponsive removed nodes as caught up, so that they are dropped from Raft. No other step
     // depends on removed nodes.
     let expired =
-        removal_notices.update_and_list_expired(&view.nodes, &caught_up, core.env.clock.monotonic());
+        removal_notices.update_and_list_timed_out_nodes(&view.nodes, &caught_up, core.env.clock.monotonic());
     caught_up.extend(expired);
-    next_step(&ReconcileInput {
+    next_reconcile_step(&ReconcileInput {
         is_bootstrapped: !view.nodes.is_empty(),
         nodes: &view.nodes,
-        raft_members: &members,
-        caught_up: &caught_up,
+        is_voter_by_replica: &members,
+        caught_up_replicas: &caught_up,
         voters_max: core.config.voters_max,
     })
 }
@@ -176,7 +179,7 @@ async fn execute_step(
     step: &ReconcileStep,
     bootstrap_node: &JoinCandidate,
 ) -> Result<(), String> {
-    let raft_ids = |replicas: &[ReplicaId]| replicas.iter().copied().map(raft_id).collect::<BTreeSet<_>>();
+    let raft_ids = |replicas: &[ReplicaId]| replicas.iter().copied().map(to_raft_id).collect::<BTreeSet<_>>();
     match step {
         ReconcileStep::Bootstrap => {
             let change = Change::Found {
@@ -187,13 +190,19 @@ async fn execute_step(
             };
             core.propose_as_leader(&change).await.map(drop).map_err(|error| error.to_string())
         }
-        ReconcileStep::Activate(replica) => {
+        ReconcileStep::ActivateNode(replica) => {
             let change = Change::Activate { replica: *replica };
             core.propose_as_leader(&change).await.map(drop).map_err(|error| error.to_string())
         }
         ReconcileStep::AddLearner(replica) => {
-            let peer = core.view.borrow().nodes.get(replica).map(RaftPeer::from_node).unwrap_or_default();
-            let added = core.raft.add_learner(raft_id(*replica), peer, false).await;
+            let peer = core
+                .membership_watch
+                .borrow()
+                .nodes
+                .get(replica)
+                .map(RaftPeer::from_node)
+                .unwrap_or_default();
+            let added = core.raft.add_learner(to_raft_id(*replica), peer, false).await;
             added.map(drop).map_err(|error| error.to_string())
         }
         ReconcileStep::SetVoters(voters) => {

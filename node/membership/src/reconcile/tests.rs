@@ -27,11 +27,11 @@ fn next_step_for(
     let nodes = nodes.iter().map(|(id, state)| node(*id, *state)).collect();
     let voters = voters.iter().map(|id| (ReplicaId(*id), true));
     let members = voters.chain(learners.iter().map(|id| (ReplicaId(*id), false))).collect();
-    next_step(&ReconcileInput {
+    next_reconcile_step(&ReconcileInput {
         is_bootstrapped: true,
         nodes: &nodes,
-        raft_members: &members,
-        caught_up: &replica_ids(caught_up),
+        is_voter_by_replica: &members,
+        caught_up_replicas: &replica_ids(caught_up),
         voters_max: 3,
     })
 }
@@ -43,7 +43,7 @@ fn joining_node_becomes_learner_then_active() {
     let nodes = [(1, Active), (2, Joining)];
     assert_eq!(next_step_for(&nodes, &[1], &[], &[1]), Some(ReconcileStep::AddLearner(ReplicaId(2))));
     assert_eq!(next_step_for(&nodes, &[1], &[2], &[1]), None);
-    assert_eq!(next_step_for(&nodes, &[1], &[2], &[1, 2]), Some(ReconcileStep::Activate(ReplicaId(2))));
+    assert_eq!(next_step_for(&nodes, &[1], &[2], &[1, 2]), Some(ReconcileStep::ActivateNode(ReplicaId(2))));
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub use transition::ServingLayout;
 pub use {self::recovery::Lineage, self::transition::Serving};
 
 /// The maximum length in bytes of a node name, region, zone, address or cluster ID.
-const TEXT_BYTES_MAX: usize = 255;
+const TEXT_FIELD_BYTES_MAX: usize = 255;
 
 /// The cluster state that Raft replicates: the list of nodes, and the settings from which each node computes
 /// the assignment of partitions to nodes.
@@ -82,7 +82,7 @@ impl ClusterState {
         let newest = self.newest_layout();
         let Some(serving) = &self.serving else { return newest };
         let mut layout = self.compute_layout(serving.version, &serving.nodes);
-        layout.fence(|replica| self.is_removed(replica));
+        layout.remove_fenced_nodes(|replica| self.is_removed(replica));
         let mut layout = layout.with_next_layout(newest);
         if let Some(next) = &mut layout.next {
             next.unsynced.retain(|replica| !serving.synced.contains(replica));
@@ -102,12 +102,12 @@ impl ClusterState {
     #[must_use]
     pub fn apply(mut self, change: &Change) -> (Self, ChangeOutcome) {
         let active_before = active_layout_nodes(&self.nodes);
-        let removed_before = self.removed_serving_nodes();
+        let removed_before = self.removed_nodes_in_serving_layout();
         let outcome = self.try_apply(change).unwrap_or_else(ChangeOutcome::Refused);
         let is_placement_changed = active_layout_nodes(&self.nodes) != active_before;
         // Removing a draining node does not change the active nodes, but the serving layout must still stop
         // using that node.
-        if is_placement_changed || self.removed_serving_nodes() != removed_before {
+        if is_placement_changed || self.removed_nodes_in_serving_layout() != removed_before {
             self.begin_rebalancing(active_before);
         }
         // Check after every change, because a rebalancing in which no node has to sync completes immediately.
@@ -124,13 +124,13 @@ impl ClusterState {
         }
         match change {
             Change::Found { .. } => Err(Refusal::AlreadyFounded { cluster_id: self.cluster_id.clone() }),
-            Change::Join(candidate) => self.join(candidate, NodeState::Joining),
-            Change::Activate { replica } => self.activate(*replica),
+            Change::Join(candidate) => self.admit_node(candidate, NodeState::Joining),
+            Change::Activate { replica } => self.activate_node(*replica),
             Change::SetAddress { replica, address, weight } => {
                 self.set_address_and_weight(*replica, address, *weight)
             }
-            Change::SetState { replica, state } => self.set_state(*replica, *state),
-            Change::Synced { replica, layout_version } => self.record_synced(*replica, *layout_version),
+            Change::SetState { replica, state } => self.set_node_state(*replica, *state),
+            Change::Synced { replica, layout_version } => self.record_node_synced(*replica, *layout_version),
         }
     }
 
@@ -152,18 +152,18 @@ impl ClusterState {
         }
         check_text_length("cluster_id", cluster_id)?;
         // The join can still be rejected, so it must come before any other field is changed.
-        let outcome = self.join(node, NodeState::Active)?;
+        let outcome = self.admit_node(node, NodeState::Active)?;
         cluster_id.clone_into(&mut self.cluster_id);
         self.partition_count = partition_count;
         self.replicas_per_region = replicas_per_region;
         Ok(outcome)
     }
 
-    fn join(&mut self, candidate: &JoinCandidate, state: NodeState) -> Result<ChangeOutcome, Refusal> {
-        check_candidate(candidate)?;
+    fn admit_node(&mut self, candidate: &JoinCandidate, state: NodeState) -> Result<ChangeOutcome, Refusal> {
+        validate_join_candidate(candidate)?;
         // A known store ID means that a member is retrying its join or has restarted.
         if let Some(known) = self.nodes.values_mut().find(|node| node.store_id == candidate.store_id) {
-            return rejoin(known, candidate);
+            return rejoin_known_node(known, candidate);
         }
         if let Some(holder) = self.find_member_by_name(&candidate.name)
             && !sojourn_model::injected_bug!(WipedNodeIsLetIn)
@@ -189,7 +189,7 @@ impl ClusterState {
         holders.find(|node| node.name == name).map(|node| node.replica)
     }
 
-    fn activate(&mut self, replica: ReplicaId) -> Result<ChangeOutcome, Refusal> {
+    fn activate_node(&mut self, replica: ReplicaId) -> Result<ChangeOutcome, Refusal> {
         let node = self.member_mut(replica)?;
         if node.state == NodeState::Joining {
             node.state = NodeState::Active;
@@ -211,7 +211,7 @@ impl ClusterState {
         Ok(ChangeOutcome::Done)
     }
 
-    fn set_state(&mut self, replica: ReplicaId, to: NodeState) -> Result<ChangeOutcome, Refusal> {
+    fn set_node_state(&mut self, replica: ReplicaId, to: NodeState) -> Result<ChangeOutcome, Refusal> {
         let active = self.nodes.values().filter(|node| node.state == NodeState::Active).count();
         let from = self.nodes.get(&replica).ok_or(Refusal::UnknownReplica { replica })?.state;
         let allowed = match (from, to) {
@@ -241,7 +241,7 @@ impl ClusterState {
 /// Handles a join request from a node that is already a member, such as after a restart. Updates the node's
 /// address, weight and availability zone. Fails if the node was removed, or if its name or region has
 /// changed.
-fn rejoin(known: &mut Node, candidate: &JoinCandidate) -> Result<ChangeOutcome, Refusal> {
+fn rejoin_known_node(known: &mut Node, candidate: &JoinCandidate) -> Result<ChangeOutcome, Refusal> {
     let replica = known.replica;
     if sojourn_model::injected_bug!(RemovedNodeIsLetIn) && known.state == NodeState::Removed {
         known.state = NodeState::Joining;
@@ -284,7 +284,7 @@ fn active_layout_nodes(nodes: &BTreeMap<ReplicaId, Node>) -> Vec<LayoutNode> {
     active.map(to_layout_node).collect()
 }
 
-fn check_candidate(candidate: &JoinCandidate) -> Result<(), Refusal> {
+fn validate_join_candidate(candidate: &JoinCandidate) -> Result<(), Refusal> {
     check_text_length("name", &candidate.name)?;
     check_text_length("region", &candidate.region)?;
     check_text_length("address", &candidate.address)?;
@@ -298,7 +298,7 @@ fn check_candidate(candidate: &JoinCandidate) -> Result<(), Refusal> {
 fn check_text_length(field_name: &str, text: &str) -> Result<(), Refusal> {
     let rule =
         || Refusal::Invalid { what: field_name.to_owned(), rule: "must be 1 to 255 bytes long".to_owned() };
-    if (1..=TEXT_BYTES_MAX).contains(&text.len()) { Ok(()) } else { Err(rule()) }
+    if (1..=TEXT_FIELD_BYTES_MAX).contains(&text.len()) { Ok(()) } else { Err(rule()) }
 }
 
 fn check_weight(weight: u32) -> Result<(), Refusal> {

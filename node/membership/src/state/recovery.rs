@@ -17,19 +17,19 @@ use crate::{Change, ChangeOutcome, NodeState, REPLICA_ID_MAX, Refusal};
 /// The number of low bits in the membership's version number (its epoch) that count Raft log entries. The
 /// remaining high bits contain the `RecoveryGeneration`, which changes with each recovery from a lost Raft
 /// majority.
-const EPOCH_COUNTER_BITS: u32 = 28;
+const EPOCH_LOG_ENTRY_BITS: u32 = 28;
 
 /// The number of low bits in a `RecoveryGeneration` that contain the replica ID of the node that ran the
 /// recovery. The remaining high bits count the recoveries.
-const REPLICA_ID_BITS: u32 = 15;
+const RECOVERING_REPLICA_ID_BITS: u32 = 15;
 
 /// The number of replica IDs that are skipped after a recovery from a lost Raft majority. The lost voters may
 /// have assigned these IDs without this node's knowledge, and an ID must never be reused.
-const SKIPPED_REPLICA_IDS: u16 = 256;
+const REPLICA_IDS_SKIPPED_BY_RECOVERY: u16 = 256;
 
 /// The amount by which the version of the partition assignment (layout) jumps after a recovery from a lost
 /// Raft majority. The lost voters may have used the skipped versions without this node's knowledge.
-const SKIPPED_LAYOUT_VERSIONS: u64 = 1 << 20;
+const LAYOUT_VERSIONS_SKIPPED_BY_RECOVERY: u64 = 1 << 20;
 
 /// Identifies the cluster's latest recovery from a lost Raft majority. It consists of the number of such
 /// recoveries so far, and the replica ID of the node that ran the last one.
@@ -45,19 +45,22 @@ impl RecoveryGeneration {
     /// membership.
     #[must_use]
     pub fn of_epoch(epoch: u64) -> Self {
-        Self(epoch >> EPOCH_COUNTER_BITS)
+        Self(epoch >> EPOCH_LOG_ENTRY_BITS)
     }
 
     /// Returns the next recovery generation, for a recovery from a lost Raft majority that runs on the node
     /// `replica`.
     fn after_recovery_by(self, replica: ReplicaId) -> Self {
-        Self((((self.0 >> REPLICA_ID_BITS) + 1) << REPLICA_ID_BITS) | u64::from(replica.0))
+        Self(
+            (((self.0 >> RECOVERING_REPLICA_ID_BITS) + 1) << RECOVERING_REPLICA_ID_BITS)
+                | u64::from(replica.0),
+        )
     }
 
     /// Returns the membership version (epoch) at which this recovery generation starts. It is higher than
     /// every version from before the recovery.
     fn first_epoch(self) -> u64 {
-        self.0 << EPOCH_COUNTER_BITS
+        self.0 << EPOCH_LOG_ENTRY_BITS
     }
 }
 
@@ -84,10 +87,10 @@ impl ClusterState {
             self = self.apply_or_fail(&Change::SetState { replica: *replica, state: NodeState::Removed })?;
         }
         self.last_replica_id.0 =
-            self.last_replica_id.0.saturating_add(SKIPPED_REPLICA_IDS).min(REPLICA_ID_MAX);
-        self.layout_version += SKIPPED_LAYOUT_VERSIONS;
+            self.last_replica_id.0.saturating_add(REPLICA_IDS_SKIPPED_BY_RECOVERY).min(REPLICA_ID_MAX);
+        self.layout_version += LAYOUT_VERSIONS_SKIPPED_BY_RECOVERY;
         if let Some(serving) = &mut self.serving {
-            serving.version += SKIPPED_LAYOUT_VERSIONS;
+            serving.version += LAYOUT_VERSIONS_SKIPPED_BY_RECOVERY;
         }
         self.epoch = RecoveryGeneration::of_epoch(self.epoch).after_recovery_by(survivor).first_epoch();
         Ok(self)

@@ -39,7 +39,7 @@ impl ClusterState {
 
     /// Returns the removed nodes that are still listed in the partition assignment that serves requests
     /// during rebalancing. The set is empty if no rebalancing is in progress.
-    pub(super) fn removed_serving_nodes(&self) -> BTreeSet<ReplicaId> {
+    pub(super) fn removed_nodes_in_serving_layout(&self) -> BTreeSet<ReplicaId> {
         let nodes = self.serving.iter().flat_map(|serving| &serving.nodes).map(|node| node.replica);
         nodes.filter(|replica| self.is_removed(*replica)).collect()
     }
@@ -72,7 +72,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn record_synced(
+    pub(super) fn record_node_synced(
         &mut self,
         replica: ReplicaId,
         layout_version: u64,

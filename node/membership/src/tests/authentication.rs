@@ -68,7 +68,7 @@ async fn rejects_proposal_from_non_member() {
     let machine = start_single_node().await;
     let change = Change::SetState { replica: ReplicaId(1), state: NodeState::Draining };
     let request =
-        ProposeRequest { cluster_id: "dev".to_owned(), change: disk::encode(&change).unwrap().into() };
+        ProposeRequest { cluster_id: "dev".to_owned(), change: disk::encode_json(&change).unwrap().into() };
     let refused = client_as(&machine, node_identity("eu-2", "eu")).propose(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
 }
@@ -144,7 +144,7 @@ async fn accepts_unknown_replica_only_after_member_confirms_it() {
     let mut newer = nodes[&ReplicaId(2)].clone();
     (newer.replica, newer.name) = (ReplicaId(3), "eu-3".to_owned());
     nodes.insert(newer.replica, newer);
-    machine.membership().core.confirm_members(&nodes);
+    machine.membership().core.record_confirmed_members(&nodes);
     let refused = stranger.vote(vote(3)).await.unwrap_err();
     assert!(refused.message().contains("missing field"), "{refused}");
     let refused = client_as(&machine, node_identity("eu-4", "eu")).vote(vote(3)).await.unwrap_err();
@@ -166,7 +166,7 @@ async fn rejects_removed_node_under_any_replica_id() {
     };
     let mut removed = client_as(&machine, node_identity("eu-2", "eu"));
     let rejection = removed.vote(call(2, 0)).await.unwrap_err();
-    let refusal: Refusal = disk::decode(rejection.details()).unwrap();
+    let refusal: Refusal = disk::decode_json(rejection.details()).unwrap();
     assert_eq!(refusal, Refusal::Removed { replica: ReplicaId(2) });
     for other in [1, 3] {
         let refused = removed.append_entries(call(other, 0)).await.unwrap_err();
@@ -175,7 +175,7 @@ async fn rejects_removed_node_under_any_replica_id() {
     let later = removed.vote(call(2, 1 << 50)).await.unwrap_err();
     assert_eq!(later.code(), Code::Unavailable, "it may belong to what followed a lost majority");
     let request =
-        ProposeRequest { cluster_id: "dev".to_owned(), change: disk::encode(&remove).unwrap().into() };
+        ProposeRequest { cluster_id: "dev".to_owned(), change: disk::encode_json(&remove).unwrap().into() };
     let refused = removed.propose(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
     // The removed node may join again, but only with a new data directory.

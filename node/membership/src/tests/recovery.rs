@@ -144,9 +144,12 @@ async fn recovery_counts_voters_whose_removal_was_not_committed() {
     let (_, survivor) = read_survivor(&machines[0]).await;
     assert_eq!(survivor.other_nodes().len(), 2, "they are asked all the same");
     let one = BTreeMap::from([(ReplicaId(2), RecoveryPeerStatus::default())]);
-    assert_eq!(survivor.check(&one, &[]), Err(RecoveryError::MajorityIsThere { there: 2, voters: 3 }));
+    assert_eq!(
+        survivor.check_can_recover(&one, &[]),
+        Err(RecoveryError::MajorityIsThere { there: 2, voters: 3 })
+    );
     let lost = owned_names(&["us-1", "ap-1"]);
-    assert_eq!(survivor.check(&BTreeMap::new(), &lost).map(|given_up| given_up.nodes), Ok(lost));
+    assert_eq!(survivor.check_can_recover(&BTreeMap::new(), &lost).map(|given_up| given_up.nodes), Ok(lost));
 }
 
 #[tokio::test(start_paused = true)]
@@ -157,23 +160,35 @@ async fn rejects_unsafe_or_unnecessary_recovery() {
     let (_, survivor) = read_survivor(&machines[3]).await;
     let rest: Vec<&TestNode> = [0, 1, 2, 4].map(|index| &machines[index]).to_vec();
     let everybody = peer_statuses(&rest).await;
-    assert_eq!(survivor.check(&everybody, &[]), Err(RecoveryError::MajorityIsThere { there: 3, voters: 3 }));
+    assert_eq!(
+        survivor.check_can_recover(&everybody, &[]),
+        Err(RecoveryError::MajorityIsThere { there: 3, voters: 3 })
+    );
     let one_voter = peer_statuses(&[&machines[0]]).await;
     let silent = owned_names(&["us-1", "ap-1", "us-2"]);
-    assert_eq!(survivor.check(&one_voter, &[]), Err(RecoveryError::Silent(silent.clone())));
-    assert_eq!(survivor.check(&one_voter, &silent[..2]), Err(RecoveryError::Silent(owned_names(&["us-2"]))));
-    assert_eq!(survivor.check(&one_voter, &all), Err(RecoveryError::NotLost("eu-1".to_owned())));
+    assert_eq!(survivor.check_can_recover(&one_voter, &[]), Err(RecoveryError::Silent(silent.clone())));
     assert_eq!(
-        survivor.check(&one_voter, &owned_names(&["us-9"])),
+        survivor.check_can_recover(&one_voter, &silent[..2]),
+        Err(RecoveryError::Silent(owned_names(&["us-2"])))
+    );
+    assert_eq!(survivor.check_can_recover(&one_voter, &all), Err(RecoveryError::NotLost("eu-1".to_owned())));
+    assert_eq!(
+        survivor.check_can_recover(&one_voter, &owned_names(&["us-9"])),
         Err(RecoveryError::Unknown("us-9".to_owned()))
     );
-    assert_eq!(survivor.check(&one_voter, &silent).map(|given_up| given_up.nodes), Ok(silent.clone()));
+    assert_eq!(
+        survivor.check_can_recover(&one_voter, &silent).map(|given_up| given_up.nodes),
+        Ok(silent.clone())
+    );
     let mut linked = one_voter.clone();
     linked.get_mut(&ReplicaId(1)).unwrap().linked.insert(ReplicaId(3));
-    assert_eq!(survivor.check(&linked, &silent), Err(RecoveryError::NotLost("ap-1".to_owned())));
+    assert_eq!(survivor.check_can_recover(&linked, &silent), Err(RecoveryError::NotLost("ap-1".to_owned())));
     let mut newer = one_voter;
     newer.get_mut(&ReplicaId(1)).unwrap().log_end.1 += 1;
-    assert_eq!(survivor.check(&newer, &silent), Err(RecoveryError::NewerElsewhere("eu-1".to_owned())));
+    assert_eq!(
+        survivor.check_can_recover(&newer, &silent),
+        Err(RecoveryError::NewerElsewhere("eu-1".to_owned()))
+    );
     let empty = Survivor::read(&open_disk(&SimDisk::new())).await.map(drop).unwrap_err();
     assert!(matches!(empty, MembershipError::Unfit(RecoveryError::NoMember)), "{empty}");
 }

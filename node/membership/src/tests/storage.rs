@@ -9,17 +9,17 @@ use sojourn_storage::store::{Batch, SimDisk, Store, StoreError, Tree};
 use super::cluster::start_cluster;
 use super::harness::test_environment;
 use crate::disk::{self, Disk};
-use crate::log_store::LogStore;
+use crate::log_store::RaftLogStore;
 use crate::raft_types::{Entry, LogId, StorageError, TypeConfig};
 use crate::state_machine::StateMachine;
 
 struct TestStoreBuilder;
 
-impl StoreBuilder<TypeConfig, LogStore, StateMachine> for TestStoreBuilder {
-    async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError> {
+impl StoreBuilder<TypeConfig, RaftLogStore, StateMachine> for TestStoreBuilder {
+    async fn build(&self) -> Result<((), RaftLogStore, StateMachine), StorageError> {
         let disk = Disk::new(Arc::new(SimDisk::new().open()), test_environment(1).spawn);
         let (machine, _) = StateMachine::open(disk.clone()).await.unwrap();
-        Ok(((), LogStore::new(disk), machine))
+        Ok(((), RaftLogStore::new(disk), machine))
     }
 }
 
@@ -32,10 +32,10 @@ async fn returns_no_entries_if_range_start_was_purged() {
     };
     let mut batch = Batch::default();
     for index in 48..50 {
-        disk::put(&mut batch, RaftKey::Log(index), &entry(index)).unwrap();
+        disk::put_raft_value(&mut batch, RaftKey::Log(index), &entry(index)).unwrap();
     }
-    disk.write(batch).await.unwrap();
-    let mut log = LogStore::new(disk);
+    disk.write_and_sync(batch).await.unwrap();
+    let mut log = RaftLogStore::new(disk);
     assert!(log.limited_get_log_entries(0, 50).await.unwrap().is_empty());
     assert_eq!(log.limited_get_log_entries(48, 50).await.unwrap().len(), 2);
 }
@@ -54,14 +54,14 @@ async fn reports_disk_failure_from_any_store_operation() {
         let sim = SimDisk::new();
         let disk = Disk::new(Arc::new(sim.open()), test_environment(1).spawn);
         let read_corrupt_value =
-            |_: &dyn Store| Err::<(), _>(disk::decode::<Entry>(b"no entry").unwrap_err());
-        disk.run(work).await.unwrap();
-        disk.run(read_corrupt_value).await.unwrap_err();
+            |_: &dyn Store| Err::<(), _>(disk::decode_json::<Entry>(b"no entry").unwrap_err());
+        disk.run_on_store(work).await.unwrap();
+        disk.run_on_store(read_corrupt_value).await.unwrap_err();
         assert!(disk.wait_for_failure().now_or_never().is_none(), "a damaged value says nothing of others");
         sim.set_failing(true);
-        disk.clone().run(work).await.unwrap_err();
+        disk.clone().run_on_store(work).await.unwrap_err();
         sim.set_failing(false);
-        disk.run(work).await.unwrap();
+        disk.run_on_store(work).await.unwrap();
         assert!(disk.wait_for_failure().now_or_never().is_some(), "what failed once is not trusted again");
     }
 }

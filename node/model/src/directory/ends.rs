@@ -136,7 +136,7 @@ mod tests {
         let policy = Policy { absolute_timeout_ms: Some(5_000), ..Policy::default() };
         let mut record = None;
         assert!(apply_and_find_ended(&mut record, 1, policy.to_changes()).is_none());
-        let all = apply_and_find_ended(&mut record, 2, Policy::end_sessions(NOW_MS)).unwrap();
+        let all = apply_and_find_ended(&mut record, 2, Policy::namespace_logout_changes(NOW_MS)).unwrap();
         assert!(all.everywhere.is_some() && all.principal.is_empty() && all.at_ms == NOW_MS + 2);
         assert!(apply_and_find_ended(&mut record, 3, policy.to_changes()).is_none());
     }

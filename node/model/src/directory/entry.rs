@@ -44,17 +44,17 @@ pub struct SessionListEntryHeader {
     /// The login time, in milliseconds since the Unix epoch.
     pub login_ms: u64,
     /// The session key: the hash of the namespace and session ID, under which the session is stored.
-    pub key: Key,
+    pub session_key: Key,
     /// The time at which the session expires even if it is in use, in milliseconds since the Unix epoch.
-    pub deadline_ms: u64,
+    pub absolute_deadline_ms: u64,
 }
 
 impl SessionListEntryHeader {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (login_ms, rest) = bytes.split_first_chunk::<8>()?;
         let (key, rest) = rest.split_first_chunk::<16>()?;
-        let deadline_ms = u64::from_be_bytes(*rest.first_chunk::<8>()?);
-        Some(Self { login_ms: u64::from_be_bytes(*login_ms), key: Key(*key), deadline_ms })
+        let absolute_deadline_ms = u64::from_be_bytes(*rest.first_chunk::<8>()?);
+        Some(Self { login_ms: u64::from_be_bytes(*login_ms), session_key: Key(*key), absolute_deadline_ms })
     }
 }
 
@@ -75,9 +75,16 @@ impl SessionListEntry {
     /// Decodes an entry from a set member. Returns `None` if the bytes are malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let SessionListEntryHeader { login_ms, key, deadline_ms } = SessionListEntryHeader::decode(bytes)?;
+        let SessionListEntryHeader { login_ms, session_key, absolute_deadline_ms } =
+            SessionListEntryHeader::decode(bytes)?;
         let (region, device) = std::str::from_utf8(bytes.get(HEADER_BYTES..)?).ok()?.split_once('\0')?;
-        Some(Self { login_ms, key, deadline_ms, region: region.into(), device: device.into() })
+        Some(Self {
+            login_ms,
+            key: session_key,
+            deadline_ms: absolute_deadline_ms,
+            region: region.into(),
+            device: device.into(),
+        })
     }
 }
 

@@ -23,7 +23,7 @@ pub const PERIOD_MS: u64 = TIMEOUT_MS_CEILING;
 const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 
 /// The label that distinguishes the keys of principal records from other keys in the global partition.
-const RECORD_KIND: &str = "principal";
+const PRINCIPAL_RECORD_KIND: &str = "principal";
 
 /// Returns whether a session must be added again to its principal's session list.
 ///
@@ -69,7 +69,7 @@ impl PrincipalLocator<'_> {
     fn key_for_period(&self, period: u64) -> Key {
         Key::global(
             self.secret,
-            RECORD_KIND,
+            PRINCIPAL_RECORD_KIND,
             &[self.namespace, self.principal, itoa::Buffer::new().format(period)],
         )
     }

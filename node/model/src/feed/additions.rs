@@ -37,7 +37,7 @@ pub fn counter_and_set_writes(session: &Session, mut entries: Vec<(Dot, Session)
             size: 0,
             amount: None,
         };
-        for (name, sum) in origin_totals(body, dot.origin) {
+        for (name, sum) in counter_totals_for_origin(body, dot.origin) {
             let before = sums.insert((name.clone(), dot.origin), sum).or(includes_creation.then_some(0));
             let amount = before.and_then(|before| i64::try_from(sum - before).ok());
             writes.push(KnownWrite {
@@ -58,7 +58,7 @@ pub fn counter_and_set_writes(session: &Session, mut entries: Vec<(Dot, Session)
 
 /// Returns the name of each counter in `body` that `origin` has changed, with the net amount that `origin`
 /// has added so far.
-fn origin_totals(body: &Body, origin: Origin) -> impl Iterator<Item = (&Name, i128)> {
+fn counter_totals_for_origin(body: &Body, origin: Origin) -> impl Iterator<Item = (&Name, i128)> {
     let share = move |counter: &Counter| counter.shares().find(|share| share.origin == origin);
     body.counters.iter().filter_map(move |(name, counter)| Some((name, share(counter)?.net_amount())))
 }

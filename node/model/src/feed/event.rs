@@ -89,7 +89,7 @@ pub fn derive_event(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
         let happened = WriteEventKind::Rotated { without_grace: write.is_without_grace(), changed };
         return Some(WriteEvent { at_ms: write.hlc >> 16, happened });
     }
-    if let Some(mark) = body.replays.marks().iter().find(|mark| mark.dot == dot) {
+    if let Some(mark) = body.replays.attempts().iter().find(|mark| mark.dot == dot) {
         return Some(WriteEvent { at_ms: mark.hlc >> 16, happened: WriteEventKind::Replayed });
     }
     let happened = WriteEventKind::Changed(changed.clone());

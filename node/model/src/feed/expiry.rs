@@ -76,7 +76,7 @@ mod tests {
             absolute_deadline_ms,
             idle_timeout_ms,
             generation: Default::default(),
-            tag: 0,
+            logout_rule_tag: 0,
         };
         let body = Body { last_seen_ms, ..Body::default() };
         Session { birth, complete: true, root: SessionState::Live(body) }

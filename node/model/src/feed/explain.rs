@@ -141,7 +141,7 @@ pub fn explain(session: &Session) -> Vec<KnownWrite> {
             amount: None,
         }),
     }
-    sort(&mut writes);
+    sort_by_time(&mut writes);
     writes
 }
 
@@ -154,7 +154,7 @@ pub fn explain_ended(ended: &Session, before: &Session) -> Vec<KnownWrite> {
         let mut dropped = Vec::new();
         explain_body(body, &mut dropped);
         writes.extend(dropped.into_iter().map(|write| KnownWrite { verdict: Verdict::LostToEnd, ..write }));
-        sort(&mut writes);
+        sort_by_time(&mut writes);
     }
     writes
 }
@@ -162,7 +162,7 @@ pub fn explain_ended(ended: &Session, before: &Session) -> Vec<KnownWrite> {
 /// Returns a synthetic write that shows that a session was ended through its principal's record, as by a
 /// global logout. The session's own record has no trace of that event.
 #[must_use]
-pub fn end_by_principal(reason: &str) -> KnownWrite {
+pub fn synthetic_principal_logout(reason: &str) -> KnownWrite {
     KnownWrite {
         kind: WriteKind::EndByPrincipal,
         name: reason.into(),
@@ -176,7 +176,7 @@ pub fn end_by_principal(reason: &str) -> KnownWrite {
 }
 
 /// Sorts writes by time, oldest first. Writes without a time come last.
-pub fn sort(writes: &mut [KnownWrite]) {
+pub fn sort_by_time(writes: &mut [KnownWrite]) {
     writes.sort_by_key(|write| {
         let writer = (write.origin.is_none(), write.origin, write.seq);
         (write.at_ms == 0, write.at_ms, writer)
@@ -198,7 +198,7 @@ fn explain_body(body: &Body, writes: &mut Vec<KnownWrite>) {
         writes.extend(register.writes().iter().map(|write| explain_attribute_write(name, register, write)));
     }
     writes.extend(body.ids.writes().iter().map(|write| explain_rotation(&body.ids, write)));
-    writes.extend(body.replays.marks().iter().map(|mark| KnownWrite {
+    writes.extend(body.replays.attempts().iter().map(|mark| KnownWrite {
         kind: WriteKind::Replay,
         name: Arc::from(""),
         origin: Some(mark.dot.origin),
@@ -256,15 +256,15 @@ pub(super) fn explain_attribute_write(
 }
 
 pub(super) fn explain_rotation(register: &Register<Rotation>, write: &Write<Rotation>) -> KnownWrite {
-    let cut = |write: &Write<Rotation>| write.value.as_ref().and_then(|rotation| rotation.cut);
-    let winner = register.current();
-    let has_same_cut = |other: &Write<Rotation>| cut(other) == cut(write);
+    let last_login_stamp = |write: &Write<Rotation>| write.value.as_ref().and_then(|rotation| rotation.cut);
+    let winner = register.winning_rotation();
+    let has_same_last_login = |other: &Write<Rotation>| last_login_stamp(other) == last_login_stamp(write);
     let mut others = register.writes().iter().filter(|other| other.dot != write.dot);
     let verdict = match winner.is_some_and(|winner| winner.dot == write.dot) {
         true if register.writes().len() < 2 => Verdict::Holds,
-        true if others.any(has_same_cut) => Verdict::HoldsHigherStamp,
+        true if others.any(has_same_last_login) => Verdict::HoldsHigherStamp,
         true => Verdict::HoldsWithoutGrace,
-        false if winner.is_some_and(has_same_cut) => Verdict::LostLowerStamp,
+        false if winner.is_some_and(has_same_last_login) => Verdict::LostLowerStamp,
         false => Verdict::LostToRotationWithoutGrace,
     };
     let kind = if write.is_without_grace() { WriteKind::RotateWithoutGrace } else { WriteKind::Rotate };
@@ -273,7 +273,7 @@ pub(super) fn explain_rotation(register: &Register<Rotation>, write: &Write<Rota
 
 pub(super) fn explain_login(register: &Register<AuthBlock>, write: &Write<AuthBlock>) -> KnownWrite {
     let level = |write: &Write<AuthBlock>| write.value.as_ref().map(|auth| auth.level);
-    let winner = register.lowest_privilege();
+    let winner = register.winning_login();
     let is_winner = winner.is_some_and(|winner| winner.dot == write.dot);
     let has_same_level = |other: &Write<AuthBlock>| level(other) == level(write);
     let mut others = register.writes().iter().filter(|other| other.dot != write.dot);
@@ -304,6 +304,18 @@ fn to_known_write<T>(
         size,
         amount: None,
     }
+}
+
+#[deprecated(note = "renamed to `synthetic_principal_logout`")]
+#[doc(hidden)]
+pub fn end_by_principal(reason: &str) -> KnownWrite {
+    synthetic_principal_logout(reason)
+}
+
+#[deprecated(note = "renamed to `sort_by_time`")]
+#[doc(hidden)]
+pub fn sort(writes: &mut [KnownWrite]) {
+    sort_by_time(writes)
 }
 
 #[cfg(test)]

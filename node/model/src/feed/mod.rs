@@ -16,7 +16,9 @@ mod write_history;
 pub use additions::counter_and_set_writes;
 pub use event::{ContentChanges, SetChange, WriteEvent, WriteEventKind, derive_event};
 pub use expiry::{ExpiryStatus, expiry_status};
-pub use explain::{KnownWrite, Verdict, WriteKind, end_by_principal, explain, explain_ended, sort};
+pub use explain::{
+    KnownWrite, Verdict, WriteKind, explain, explain_ended, sort_by_time, synthetic_principal_logout,
+};
 pub use frontier::ExpiryFrontier;
 pub use progress::{DeliveryDecision, ReaderProgress};
 pub use write_history::writes_from_log;
@@ -32,3 +34,8 @@ pub use {
     self::progress::{Offer, Progress},
     self::write_history::journal,
 };
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::explain::{end_by_principal, sort};

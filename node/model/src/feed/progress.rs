@@ -4,7 +4,7 @@ use crate::session::{Dot, Origin, RetiredOrigins, VersionVector};
 
 /// The maximum number of gaps (skipped ranges of sequence numbers) that a reader remembers. When the list is
 /// full, its first gap is dropped.
-const GAPS_MAX: usize = 64;
+const REMEMBERED_GAPS_MAX: usize = 64;
 
 /// Whether a log entry should be delivered to a change feed reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,44 +22,46 @@ pub enum DeliveryDecision {
 /// origin (one run of a writing node).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReaderProgress {
-    vector: VersionVector,
+    delivered_vector: VersionVector,
     /// The retired origins (past runs of nodes, whose writes every replica has) that the reader has finished
     /// with. `delivered_vector` omits them.
-    retired: RetiredOrigins,
+    retired_origins: RetiredOrigins,
     /// The inclusive ranges of sequence numbers that were skipped because the log had no entry for them. They
     /// are remembered because an entry that was rejected as invalid may still arrive in a valid copy.
-    gaps: Vec<(Origin, u64, u64)>,
+    skipped_seq_ranges: Vec<(Origin, u64, u64)>,
 }
 
 impl ReaderProgress {
     /// Creates a position that resumes after the writes in `vector`, and after all writes of the origins in
     /// `retired`.
     #[must_use]
-    pub fn starting_after(mut vector: VersionVector, retired: RetiredOrigins) -> Self {
+    pub fn starting_after(mut delivered_vector: VersionVector, retired_origins: RetiredOrigins) -> Self {
         if crate::injected_bug!(FeedBeginsTooLate) {
-            vector.dots.values_mut().for_each(|seq| *seq += 1);
+            delivered_vector.dots.values_mut().for_each(|seq| *seq += 1);
         }
-        Self { vector, retired, gaps: Vec::new() }
+        Self { delivered_vector, retired_origins, skipped_seq_ranges: Vec::new() }
     }
 
     /// Returns the version vector of the entries that were delivered or skipped.
     #[must_use]
     pub fn vector(&self) -> &VersionVector {
-        &self.vector
+        &self.delivered_vector
     }
 
     /// Returns the retired origins (past runs of nodes, whose writes every replica has) that the reader has
     /// finished with.
     #[must_use]
     pub fn retired(&self) -> &RetiredOrigins {
-        &self.retired
+        &self.retired_origins
     }
 
     /// Returns whether every write in `wanted` was already delivered or skipped.
     #[must_use]
     pub fn covers(&self, wanted: &VersionVector) -> bool {
         let is_delivered = |(origin, seq): (&Origin, &u64)| {
-            self.vector.get(origin) >= *seq || *origin == Origin::RETIRED || self.retired.contains(*origin)
+            self.delivered_vector.get(origin) >= *seq
+                || *origin == Origin::RETIRED
+                || self.retired_origins.contains(*origin)
         };
         wanted.dots.iter().all(is_delivered)
     }
@@ -67,18 +69,18 @@ impl ReaderProgress {
     /// Stops tracking the origins in `floors`, which are past runs of nodes whose writes every replica has.
     /// Returns `false` if some of their entries were never delivered.
     pub fn retire(&mut self, floors: &RetiredOrigins) -> bool {
-        let is_complete = self.retired.agrees_with_proposal(&self.vector, floors);
-        self.retired.merge(floors);
-        self.vector.dots.retain(|origin, _| !floors.contains(*origin));
-        self.gaps.retain(|(origin, ..)| !floors.contains(*origin));
+        let is_complete = self.retired_origins.agrees_with_proposal(&self.delivered_vector, floors);
+        self.retired_origins.merge(floors);
+        self.delivered_vector.dots.retain(|origin, _| !floors.contains(*origin));
+        self.skipped_seq_ranges.retain(|(origin, ..)| !floors.contains(*origin));
         is_complete
     }
 
     /// Decides whether to deliver an entry that was just appended to the log, and if so, records it as
     /// delivered.
     pub fn offer(&mut self, dot: Dot) -> DeliveryDecision {
-        let delivered_seq = self.vector.get(&dot.origin);
-        if self.retired.contains(dot.origin) {
+        let delivered_seq = self.delivered_vector.get(&dot.origin);
+        if self.retired_origins.contains(dot.origin) {
             DeliveryDecision::Known
         } else if dot.seq == delivered_seq + 1 {
             self.set_delivered_seq(dot.origin, dot.seq);
@@ -97,7 +99,7 @@ impl ReaderProgress {
     ///
     /// Any sequence numbers that this skips have no log entry, and are remembered as a gap.
     pub fn advance_to(&mut self, dot: Dot) -> bool {
-        let delivered_seq = self.vector.get(&dot.origin);
+        let delivered_seq = self.delivered_vector.get(&dot.origin);
         if dot.seq <= delivered_seq {
             return false;
         }
@@ -111,7 +113,7 @@ impl ReaderProgress {
     /// Skips the sequence numbers up to `last`, which have no log entries. An entry that arrives for one of
     /// them later is still delivered.
     pub fn skip_vacant(&mut self, origin: Origin, last: u64) {
-        let delivered_seq = self.vector.get(&origin);
+        let delivered_seq = self.delivered_vector.get(&origin);
         if last > delivered_seq {
             self.add_gap(origin, delivered_seq + 1, last);
             self.set_delivered_seq(origin, last);
@@ -120,20 +122,20 @@ impl ReaderProgress {
 
     /// Permanently skips the sequence numbers up to `last`, whose entries are no longer in the log.
     pub fn skip_lost(&mut self, origin: Origin, last: u64) {
-        if last > self.vector.get(&origin) {
+        if last > self.delivered_vector.get(&origin) {
             self.set_delivered_seq(origin, last);
         }
     }
 
     fn set_delivered_seq(&mut self, origin: Origin, seq: u64) {
-        self.vector.dots.insert(origin, seq);
+        self.delivered_vector.dots.insert(origin, seq);
     }
 
     fn add_gap(&mut self, origin: Origin, first: u64, last: u64) {
-        if self.gaps.len() == GAPS_MAX {
-            self.gaps.remove(0);
+        if self.skipped_seq_ranges.len() == REMEMBERED_GAPS_MAX {
+            self.skipped_seq_ranges.remove(0);
         }
-        self.gaps.push((origin, first, last));
+        self.skipped_seq_ranges.push((origin, first, last));
     }
 
     /// Removes `dot` from the gap that contains it. Returns `false` if it is not in any gap.
@@ -141,8 +143,8 @@ impl ReaderProgress {
         let contains_dot = |(origin, first, last): &(Origin, u64, u64)| {
             *origin == dot.origin && (*first..=*last).contains(&dot.seq)
         };
-        let Some(index) = self.gaps.iter().position(contains_dot) else { return false };
-        let (origin, first, last) = self.gaps.swap_remove(index);
+        let Some(index) = self.skipped_seq_ranges.iter().position(contains_dot) else { return false };
+        let (origin, first, last) = self.skipped_seq_ranges.swap_remove(index);
         if first < dot.seq {
             self.add_gap(origin, first, dot.seq - 1);
         }

@@ -40,16 +40,16 @@ pub fn writes_from_log(
     entries: &[(Dot, Session)],
     known: &[KnownWrite],
 ) -> Vec<KnownWrite> {
-    let mut journal = SessionHistory::default();
+    let mut history = SessionHistory::default();
     let states = [Some(session), before];
     let fragments = entries.iter().map(|(_, fragment)| fragment);
     for body in fragments.chain(states.into_iter().flatten()).filter_map(Session::body) {
-        journal.add_body(body);
+        history.add_body(body);
     }
     let has_ended = session.has_ended();
-    let mut explained = journal.logins.explain_writes(has_ended, explain_login);
-    explained.extend(journal.rotations.explain_writes(has_ended, explain_rotation));
-    for (name, writes) in &journal.attributes {
+    let mut explained = history.logins.explain_writes(has_ended, explain_login);
+    explained.extend(history.rotations.explain_writes(has_ended, explain_rotation));
+    for (name, writes) in &history.attributes {
         explained.extend(
             writes
                 .explain_writes(has_ended, |register, write| explain_attribute_write(name, register, write)),

@@ -103,7 +103,7 @@ impl Layout {
     }
 
     /// Removes every node for which `fenced` returns `true` from the serving replicas.
-    pub fn fence(&mut self, fenced: impl Fn(ReplicaId) -> bool) {
+    pub fn remove_fenced_nodes(&mut self, fenced: impl Fn(ReplicaId) -> bool) {
         for replicas in self.partitions.iter_mut().flat_map(BTreeMap::values_mut) {
             replicas.retain(|replica| !fenced(*replica));
         }
@@ -144,5 +144,13 @@ impl Layout {
     #[doc(hidden)]
     pub fn to_sync(&self, node: ReplicaId, region: &str) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
         self.partitions_to_sync(node, region)
+    }
+}
+
+impl Layout {
+    #[deprecated(note = "renamed to `remove_fenced_nodes`")]
+    #[doc(hidden)]
+    pub fn fence(&mut self, fenced: impl Fn(ReplicaId) -> bool) {
+        self.remove_fenced_nodes(fenced)
     }
 }

@@ -19,7 +19,7 @@ pub struct Move {
 /// Returns, for each region, the replica count of its least replicated session partition. Regions without
 /// replicas are omitted.
 #[must_use]
-pub fn fewest_replicas(layout: &Layout) -> BTreeMap<String, usize> {
+pub fn lowest_replica_count_by_region(layout: &Layout) -> BTreeMap<String, usize> {
     let mut fewest = BTreeMap::new();
     for (region, replicas) in layout.session_partitions().flatten() {
         let lowest = fewest.entry(region.clone()).or_insert(replicas.len());
@@ -44,6 +44,12 @@ impl Layout {
         });
         moves.filter(|moved| !moved.gaining.is_empty() || !moved.leaving.is_empty()).collect()
     }
+}
+
+#[deprecated(note = "renamed to `lowest_replica_count_by_region`")]
+#[doc(hidden)]
+pub fn fewest_replicas(layout: &Layout) -> BTreeMap<String, usize> {
+    lowest_replica_count_by_region(layout)
 }
 
 #[cfg(test)]
@@ -79,8 +85,14 @@ mod tests {
     #[test]
     fn removed_region_has_no_replicas() {
         let both = layout(&[(1, "eu"), (2, "us"), (3, "us")]);
-        assert_eq!(fewest_replicas(&both), BTreeMap::from([("eu".to_owned(), 1), ("us".to_owned(), 2)]));
-        assert_eq!(fewest_replicas(&layout(&[(1, "eu")])), BTreeMap::from([("eu".to_owned(), 1)]));
+        assert_eq!(
+            lowest_replica_count_by_region(&both),
+            BTreeMap::from([("eu".to_owned(), 1), ("us".to_owned(), 2)])
+        );
+        assert_eq!(
+            lowest_replica_count_by_region(&layout(&[(1, "eu")])),
+            BTreeMap::from([("eu".to_owned(), 1)])
+        );
         assert_eq!(both.moves_to(&layout(&[(1, "eu")])).len(), 9);
     }
 }

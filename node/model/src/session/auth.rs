@@ -40,7 +40,7 @@ pub struct AuthView<'a> {
     /// The application's name for the user or machine. Empty for an anonymous session.
     pub principal: &'a str,
     /// The assurance level. 0 means anonymous, and higher levels mean stronger authentication.
-    pub level: u32,
+    pub assurance_level: u32,
     /// The authentication methods that the principal used, such as a password or a one-time code (RFC 8176).
     pub methods: Vec<&'a str>,
     /// When the user authenticated, in milliseconds since the Unix epoch.
@@ -50,19 +50,19 @@ pub struct AuthView<'a> {
     /// The secret for CSRF tokens.
     pub csrf_secret: &'a [u8],
     /// The principal's global logouts that were known at login, as a version vector.
-    pub epoch_seen: VersionVector,
+    pub seen_global_logouts: VersionVector,
 }
 
 impl From<AuthView<'_>> for AuthBlock {
     fn from(view: AuthView<'_>) -> Self {
         Self {
             principal: view.principal.into(),
-            level: view.level,
+            level: view.assurance_level,
             methods: view.methods.into_iter().map(Arc::from).collect(),
             auth_time_ms: view.auth_time_ms,
             roles: view.roles.into_iter().map(Arc::from).collect(),
             csrf_secret: Bytes::copy_from_slice(view.csrf_secret),
-            epoch_seen: view.epoch_seen,
+            epoch_seen: view.seen_global_logouts,
         }
     }
 }
@@ -71,12 +71,12 @@ impl<'a> From<&'a AuthBlock> for AuthView<'a> {
     fn from(auth: &'a AuthBlock) -> Self {
         Self {
             principal: &auth.principal,
-            level: auth.level,
+            assurance_level: auth.level,
             methods: auth.methods.iter().map(Arc::as_ref).collect(),
             auth_time_ms: auth.auth_time_ms,
             roles: auth.roles.iter().map(Arc::as_ref).collect(),
             csrf_secret: &auth.csrf_secret,
-            epoch_seen: auth.epoch_seen.clone(),
+            seen_global_logouts: auth.epoch_seen.clone(),
         }
     }
 }
@@ -85,7 +85,7 @@ impl Register<AuthBlock> {
     /// Returns the login that is in effect. Among concurrent logins, the lowest assurance level wins, and
     /// then the earliest timestamp.
     #[must_use]
-    pub fn lowest_privilege(&self) -> Option<&Write<AuthBlock>> {
+    pub fn winning_login(&self) -> Option<&Write<AuthBlock>> {
         self.writes().iter().min_by_key(|write| privilege_sort_key(write))
     }
 }
@@ -93,4 +93,12 @@ impl Register<AuthBlock> {
 fn privilege_sort_key(write: &Write<AuthBlock>) -> (Option<u32>, Stamp) {
     // `None` sorts first, so a removed login ranks below level 0.
     (write.value.as_ref().map(|auth| auth.level), write.stamp())
+}
+
+impl Register<AuthBlock> {
+    #[deprecated(note = "renamed to `winning_login`")]
+    #[doc(hidden)]
+    pub fn lowest_privilege(&self) -> Option<&Write<AuthBlock>> {
+        self.winning_login()
+    }
 }

@@ -23,7 +23,7 @@ pub struct CreationMetadata {
     pub generation: Generation,
     /// The logout rule of a Redis key (whether it may be written again after a delete), encoded in two bits
     /// and stored for statistics. Always 0 if the record has no generation.
-    pub tag: u8,
+    pub logout_rule_tag: u8,
 }
 
 impl CreationMetadata {
@@ -40,7 +40,7 @@ impl CreationMetadata {
             }
             return;
         }
-        self.tag = self.tag.min(other.tag);
+        self.logout_rule_tag = self.logout_rule_tag.min(other.logout_rule_tag);
         if other.namespace < self.namespace {
             self.namespace = other.namespace;
         }

@@ -51,7 +51,7 @@ impl Counter {
     pub fn add(&self, origin: Origin, amount: i64) -> Result<Self, CounterFull> {
         // The fragment carries the origin's running total, not the increment, so merging it twice or out of
         // order is harmless.
-        let mut share = self.share(origin);
+        let mut share = self.share_for_origin(origin);
         if crate::injected_bug!(CounterSendsTheStep) {
             share = Share { origin, added: 0, subtracted: 0 };
         }
@@ -80,7 +80,7 @@ impl Counter {
 
     /// Returns each writer's contribution to the counter, sorted by the writer's `Origin`.
     pub fn shares(&self) -> impl ExactSizeIterator<Item = Share> + '_ {
-        self.origins.iter().map(|&origin| self.share(origin))
+        self.origins.iter().map(|&origin| self.share_for_origin(origin))
     }
 
     /// Inserts the contribution of a writer that the counter does not have yet. A contribution without
@@ -95,7 +95,7 @@ impl Counter {
         }
     }
 
-    fn share(&self, origin: Origin) -> Share {
+    fn share_for_origin(&self, origin: Origin) -> Share {
         // `inc` and `dec` return the next operation without applying it, so the current total is one less.
         // Totals are at most 2^63 - 1, so this cannot overflow.
         Share {

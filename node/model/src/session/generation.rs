@@ -9,15 +9,15 @@
 
 use super::hlc::from_wall_ms;
 use super::limits::DAY_MS;
-use super::retention::RETENTION_MS;
+use super::retention::RECORD_RETENTION_MS;
 
 /// The interval at which the garbage collection horizon advances, in milliseconds.
 ///
 /// The horizon is a time 60 to 90 days ago, and the lowest epoch that a newly created key can get. The
 /// interval is long so that regions that create the same key concurrently almost always compute the same
 /// horizon.
-const HORIZON_STEP_MS: u64 = 30 * DAY_MS;
-const HORIZON_STEP_HLC: u64 = HORIZON_STEP_MS << 16;
+const GC_HORIZON_INTERVAL_MS: u64 = 30 * DAY_MS;
+const GC_HORIZON_INTERVAL_HLC: u64 = GC_HORIZON_INTERVAL_MS << 16;
 
 /// The version of a Redis key, which increases when the key is deleted or recreated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,32 +25,32 @@ pub struct Generation {
     /// The major part of the generation (the epoch), as a hybrid logical clock timestamp. It is the time of
     /// the latest delete that the writer had seen, or the garbage collection horizon (60 to 90 days before
     /// the key's creation) if that is later.
-    pub epoch: u64,
+    pub epoch_hlc: u64,
     /// The minor part of the generation: how many times the key was created or rewritten since `epoch_hlc`
     /// last changed. It is 0 for the tombstone of a delete.
-    pub renewal: u32,
+    pub renewal_count: u32,
 }
 
 impl Generation {
     /// The placeholder for records that have no generation: sessions created over gRPC, and Redis keys stored
     /// before data format 6. Such a record cannot be recreated after a delete.
-    pub const NONE: Self = Self { epoch: 0, renewal: 0 };
+    pub const NONE: Self = Self { epoch_hlc: 0, renewal_count: 0 };
 
     /// Returns the generation of the tombstone for a delete with the timestamp `hlc`.
     #[must_use]
     pub fn after_delete(self, hlc: u64) -> Self {
         // The epoch must increase even if this node's clock is behind the previous delete's timestamp.
-        let epoch = hlc.max(self.epoch.saturating_add(1));
+        let epoch = hlc.max(self.epoch_hlc.saturating_add(1));
         // Only horizons may be multiples of the step, because `was_deleted_since` uses that to tell them from
         // deletes.
-        Self { epoch: epoch + u64::from(epoch.is_multiple_of(HORIZON_STEP_HLC)), renewal: 0 }
+        Self { epoch_hlc: epoch + u64::from(epoch.is_multiple_of(GC_HORIZON_INTERVAL_HLC)), renewal_count: 0 }
     }
 
     /// Returns the next generation for a key that is rewritten without a delete. Only `renewal_count`
     /// increases, so a concurrent delete still wins.
     #[must_use]
-    pub fn renewed(self) -> Self {
-        Self { renewal: self.renewal.saturating_add(1), ..self }
+    pub fn after_renewal(self) -> Self {
+        Self { renewal_count: self.renewal_count.saturating_add(1), ..self }
     }
 
     /// Returns the generation for a write to a key that does not currently exist.
@@ -60,30 +60,36 @@ impl Generation {
     /// days ago. That time is later than every collected record's `epoch_hlc`, but earlier than any recent
     /// delete.
     #[must_use]
-    pub fn recreated(self, now_ms: u64) -> Self {
-        let horizon_ms = now_ms.saturating_sub(RETENTION_MS - HORIZON_STEP_MS);
-        let epoch = from_wall_ms(horizon_ms - horizon_ms % HORIZON_STEP_MS);
+    pub fn after_recreation(self, now_ms: u64) -> Self {
+        let horizon_ms = now_ms.saturating_sub(RECORD_RETENTION_MS - GC_HORIZON_INTERVAL_MS);
+        let epoch_hlc = from_wall_ms(horizon_ms - horizon_ms % GC_HORIZON_INTERVAL_MS);
         // On overflow, the renewal count carries into the epoch, so a key never runs out of generations.
-        let next = if self.renewal == u32::MAX { self.after_delete(0).renewed() } else { self.renewed() };
-        next.max(Self { epoch, renewal: 1 })
+        let next = if self.renewal_count == u32::MAX {
+            self.after_delete(0).after_renewal()
+        } else {
+            self.after_renewal()
+        };
+        next.max(Self { epoch_hlc, renewal_count: 1 })
     }
 
     /// Returns whether the key was deleted between the `earlier` generation and this one.
     #[must_use]
     pub fn was_deleted_since(self, earlier: Self) -> bool {
-        self.epoch > earlier.epoch && self.horizon_number().is_none()
+        self.epoch_hlc > earlier.epoch_hlc && self.epoch_in_horizon_intervals().is_none()
     }
 
     /// Returns `epoch_hlc` as a multiple of `GC_HORIZON_INTERVAL_HLC`, for compact encoding. Returns `None`
     /// if it is the timestamp of a delete, which is never such a multiple.
-    pub(super) fn horizon_number(self) -> Option<u64> {
-        self.epoch.is_multiple_of(HORIZON_STEP_HLC).then_some(self.epoch / HORIZON_STEP_HLC)
+    pub(super) fn epoch_in_horizon_intervals(self) -> Option<u64> {
+        self.epoch_hlc
+            .is_multiple_of(GC_HORIZON_INTERVAL_HLC)
+            .then_some(self.epoch_hlc / GC_HORIZON_INTERVAL_HLC)
     }
 
     /// Converts the result of `epoch_in_horizon_intervals` back to a value for `epoch_hlc`. Returns `None` on
     /// overflow.
-    pub(super) fn epoch_from_horizon_number(number: u64) -> Option<u64> {
-        number.checked_mul(HORIZON_STEP_HLC)
+    pub(super) fn epoch_from_horizon_intervals(number: u64) -> Option<u64> {
+        number.checked_mul(GC_HORIZON_INTERVAL_HLC)
     }
 }
 
@@ -100,26 +106,26 @@ mod tests {
         fn recreated_key_wins_over_any_garbage_collected_record(
             ended_ms in NOW_MS..NOW_MS + 400 * DAY_MS, later_ms in 1..400 * DAY_MS, renewal: u32,
         ) {
-            let collected = Generation { renewal, ..Generation::NONE.after_delete(from_wall_ms(ended_ms)) };
-            prop_assert!(Generation::NONE.recreated(ended_ms + RETENTION_MS + later_ms) > collected);
+            let collected = Generation { renewal_count: renewal, ..Generation::NONE.after_delete(from_wall_ms(ended_ms)) };
+            prop_assert!(Generation::NONE.after_recreation(ended_ms + RECORD_RETENTION_MS + later_ms) > collected);
         }
 
         #[test]
         fn delete_wins_over_concurrent_recreation(
             deleted_ms in NOW_MS..NOW_MS + 400 * DAY_MS, later_ms in 0..60 * DAY_MS,
         ) {
-            let first = Generation::NONE.recreated(deleted_ms);
+            let first = Generation::NONE.after_recreation(deleted_ms);
             let tombstone = first.after_delete(from_wall_ms(deleted_ms));
-            let unseen = first.renewed().recreated(deleted_ms + later_ms);
+            let unseen = first.after_renewal().after_recreation(deleted_ms + later_ms);
             prop_assert!(tombstone > unseen);
-            prop_assert!(tombstone.recreated(deleted_ms + later_ms).was_deleted_since(first));
+            prop_assert!(tombstone.after_recreation(deleted_ms + later_ms).was_deleted_since(first));
             prop_assert!(!unseen.was_deleted_since(first));
         }
     }
 
     #[test]
     fn generation_still_increases_when_renewal_overflows() {
-        let last = Generation { renewal: u32::MAX, ..Generation::NONE.recreated(NOW_MS) };
-        assert!(last.recreated(NOW_MS) > last);
+        let last = Generation { renewal_count: u32::MAX, ..Generation::NONE.after_recreation(NOW_MS) };
+        assert!(last.after_recreation(NOW_MS) > last);
     }
 }

@@ -13,13 +13,13 @@ use crate::session::{
     Session, SessionState, Stamp, Value, ValueKind, VersionVector,
 };
 
-pub(crate) const CREATED_MS: u64 = 1_790_000_000_000;
+pub(crate) const SESSION_CREATED_MS: u64 = 1_790_000_000_000;
 pub(crate) const REPLICA_COUNT: usize = 3;
 
 #[derive(Clone, Debug)]
 pub enum HistoryEvent {
     Write { replica: usize, wall_ms: u64, change: Change },
-    Deliver { fragment: prop::sample::Index, replica: usize },
+    DeliverFragment { fragment: prop::sample::Index, replica: usize },
     Restart { replica: usize },
 }
 
@@ -40,57 +40,57 @@ pub enum Change {
 /// Simulated replicas of one session, with their states and all changes (fragments) that they have produced.
 #[derive(Debug)]
 pub struct ReplicaSimulation {
-    pub(crate) states: Vec<Session>,
+    pub(crate) replica_states: Vec<Session>,
     pub(crate) fragments: Vec<Session>,
     origins: Vec<Origin>,
-    seqs: Vec<u64>,
+    last_seqs: Vec<u64>,
     clocks: Vec<Hlc>,
 }
 
 impl ReplicaSimulation {
     pub fn run(history: &[HistoryEvent]) -> Self {
         let origins: Vec<_> = (1..).take(REPLICA_COUNT).map(|id| origin(id, 1)).collect();
-        let mut world = Self {
+        let mut simulation = Self {
             // Use the middle origin as the creator, so that the origin table is not simply sorted.
-            states: vec![
+            replica_states: vec![
                 Session::new(creation_metadata(origins[1])).fragment(Body::default());
                 REPLICA_COUNT
             ],
             fragments: Vec::new(),
             origins,
-            seqs: vec![0; REPLICA_COUNT],
-            clocks: vec![Hlc::starting_after(CREATED_MS << 16); REPLICA_COUNT],
+            last_seqs: vec![0; REPLICA_COUNT],
+            clocks: vec![Hlc::starting_after(SESSION_CREATED_MS << 16); REPLICA_COUNT],
         };
-        world.states[1] = Session::new(creation_metadata(world.origins[1]));
-        world.fragments.push(world.states[1].clone());
-        history.iter().for_each(|event| world.apply_event(event));
-        world
+        simulation.replica_states[1] = Session::new(creation_metadata(simulation.origins[1]));
+        simulation.fragments.push(simulation.replica_states[1].clone());
+        history.iter().for_each(|event| simulation.apply_event(event));
+        simulation
     }
 
     /// Returns the state of every replica, followed by every change that the replicas have produced.
     pub fn states_and_fragments(&self) -> Vec<Session> {
-        self.states.iter().chain(&self.fragments).cloned().collect()
+        self.replica_states.iter().chain(&self.fragments).cloned().collect()
     }
 
     fn apply_event(&mut self, event: &HistoryEvent) {
         match event {
-            HistoryEvent::Write { replica, wall_ms, change } => self.write(*replica, *wall_ms, change),
-            HistoryEvent::Deliver { fragment, replica } => {
+            HistoryEvent::Write { replica, wall_ms, change } => self.apply_write(*replica, *wall_ms, change),
+            HistoryEvent::DeliverFragment { fragment, replica } => {
                 let fragment = fragment.get(&self.fragments).clone();
-                self.states[*replica].merge(fragment);
+                self.replica_states[*replica].merge(fragment);
             }
             HistoryEvent::Restart { replica } => {
                 self.origins[*replica].incarnation += 1;
-                self.seqs[*replica] = 0;
+                self.last_seqs[*replica] = 0;
             }
         }
     }
 
-    fn write(&mut self, replica: usize, wall_ms: u64, change: &Change) {
-        self.seqs[replica] += 1;
-        let dot = Dot { origin: self.origins[replica], seq: self.seqs[replica] };
-        let hlc = self.clocks[replica].tick(CREATED_MS + wall_ms);
-        let state = &mut self.states[replica];
+    fn apply_write(&mut self, replica: usize, wall_ms: u64, change: &Change) {
+        self.last_seqs[replica] += 1;
+        let dot = Dot { origin: self.origins[replica], seq: self.last_seqs[replica] };
+        let hlc = self.clocks[replica].tick(SESSION_CREATED_MS + wall_ms);
+        let state = &mut self.replica_states[replica];
         let Some(fragment) = build_fragment(state, change, dot, hlc) else { return };
         state.merge(fragment.clone());
         self.fragments.push(fragment);
@@ -123,7 +123,7 @@ fn build_fragment(state: &Session, change: &Change, dot: Dot, hlc: u64) -> Optio
             let secret = SecretHash([secret; 16]);
             body.ids = current.ids.rotate(dot, stamp, secret, grace_ms, hlc >> 16);
         }
-        Change::MarkReplay => body.replays = Replays::mark(dot, Stamp { hlc, origin: dot.origin }),
+        Change::MarkReplay => body.replays = Replays::from_attempt(dot, Stamp { hlc, origin: dot.origin }),
         Change::Touch => body.last_seen_ms = hlc >> 16,
         Change::IdleTimeout(timeout_ms) => {
             body.last_seen_ms = hlc >> 16;
@@ -147,11 +147,11 @@ pub(crate) fn origin(replica: u16, incarnation: u32) -> Origin {
 pub(crate) fn creation_metadata(creator: Origin) -> CreationMetadata {
     CreationMetadata {
         namespace: Arc::from("web"),
-        created: Stamp { hlc: CREATED_MS << 16, origin: creator },
-        absolute_deadline_ms: CREATED_MS + 12 * 3_600_000,
+        created: Stamp { hlc: SESSION_CREATED_MS << 16, origin: creator },
+        absolute_deadline_ms: SESSION_CREATED_MS + 12 * 3_600_000,
         idle_timeout_ms: 30 * 60_000,
         generation: crate::session::Generation::NONE,
-        tag: 0,
+        logout_rule_tag: 0,
     }
 }
 
@@ -183,7 +183,7 @@ fn any_event(change: impl Strategy<Value = Change>) -> impl Strategy<Value = His
     prop_oneof![
         10 => write.prop_map(|(replica, wall_ms, change)| HistoryEvent::Write { replica, wall_ms, change }),
         12 => (any::<prop::sample::Index>(), replica.clone())
-            .prop_map(|(fragment, replica)| HistoryEvent::Deliver { fragment, replica }),
+            .prop_map(|(fragment, replica)| HistoryEvent::DeliverFragment { fragment, replica }),
         1 => replica.prop_map(|replica| HistoryEvent::Restart { replica }),
     ]
 }

@@ -16,28 +16,28 @@ pub struct TooFarAhead {
 /// It never reads the system clock: the caller passes in the wall time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Hlc {
-    last: u64,
+    last_timestamp: u64,
 }
 
 impl Hlc {
     /// Creates a clock whose timestamps are all greater than `last`, such as a high-water mark saved before a
     /// restart.
     #[must_use]
-    pub fn starting_after(last: u64) -> Self {
-        Self { last }
+    pub fn starting_after(last_timestamp: u64) -> Self {
+        Self { last_timestamp }
     }
 
     /// Returns the highest timestamp that the clock has issued or observed.
     #[must_use]
     pub fn last(&self) -> u64 {
-        self.last
+        self.last_timestamp
     }
 
     /// Returns a new timestamp that is greater than the last one. If the counter overflows, it carries into
     /// the milliseconds.
     pub fn tick(&mut self, wall_ms: u64) -> u64 {
-        self.last = from_wall_ms(wall_ms).max(self.last.saturating_add(1));
-        self.last
+        self.last_timestamp = from_wall_ms(wall_ms).max(self.last_timestamp.saturating_add(1));
+        self.last_timestamp
     }
 
     /// Advances the clock to a remote timestamp, so that later local timestamps are greater.
@@ -50,7 +50,7 @@ impl Hlc {
         if ahead_ms > offset_max_ms && !crate::injected_bug!(FutureStampMovesClock) {
             return Err(TooFarAhead { ahead_ms, offset_max_ms });
         }
-        self.last = self.last.max(remote);
+        self.last_timestamp = self.last_timestamp.max(remote);
         Ok(())
     }
 
@@ -65,8 +65,8 @@ impl Hlc {
     /// has seen. However, if this node loses a future-dated write in a crash while a peer keeps it, that
     /// write can win over the node's later writes.
     pub fn rewind_if_ahead(&mut self, wall_ms: u64, offset_max_ms: u64) {
-        if (self.last >> 16).saturating_sub(wall_ms) > offset_max_ms {
-            self.last = from_wall_ms(wall_ms);
+        if (self.last_timestamp >> 16).saturating_sub(wall_ms) > offset_max_ms {
+            self.last_timestamp = from_wall_ms(wall_ms);
         }
     }
 }

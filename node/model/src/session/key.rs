@@ -48,14 +48,15 @@ impl PartialOrd for Key {
 type HashInput = SmallVec<[u8; 128]>;
 
 /// The BLAKE3 context string for hashing the first two bytes of a session key, which select its partition.
-const LOCATOR_CONTEXT: &str = "sojourn 2026-11 session locator v1";
+const PARTITION_PREFIX_HASH_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 
 /// The BLAKE3 context key for hashing the two bytes of a session key that select its partition. It is cached
 /// because deriving it costs an extra hash.
-static LOCATOR_KEY: LazyLock<ContextKey> = LazyLock::new(|| hash_derive_key_context(LOCATOR_CONTEXT));
+static PARTITION_PREFIX_CONTEXT_KEY: LazyLock<ContextKey> =
+    LazyLock::new(|| hash_derive_key_context(PARTITION_PREFIX_HASH_CONTEXT));
 
 /// The first two bytes of every key in the global partition. No session key starts with them.
-const GLOBAL_PREFIX: [u8; 2] = [0xff; 2];
+const GLOBAL_PARTITION_KEY_PREFIX: [u8; 2] = [0xff; 2];
 
 impl Key {
     /// Derives a session key from the namespace and the session ID.
@@ -70,7 +71,7 @@ impl Key {
         let mut input = HashInput::from_slice(namespace.as_bytes());
         input.push(0);
         input.extend_from_slice(session_id);
-        key[..2].copy_from_slice(&hash_locator(&input));
+        key[..2].copy_from_slice(&hash_partition_prefix(&input));
         key[2..].copy_from_slice(&blake3::keyed_hash(secret, &input).as_bytes()[..14]);
         Self(key)
     }
@@ -80,7 +81,7 @@ impl Key {
     #[must_use]
     pub fn global(secret: &[u8; 32], kind: &str, parts: &[&str]) -> Self {
         let mut key = [0; 16];
-        key[..2].copy_from_slice(&GLOBAL_PREFIX);
+        key[..2].copy_from_slice(&GLOBAL_PARTITION_KEY_PREFIX);
         let parts = std::iter::once(&kind).chain(parts);
         // This runs for requests of logged-in sessions. Filling a presized buffer is much faster than
         // extending a `SmallVec`.
@@ -101,7 +102,7 @@ impl Key {
     /// `count` is the number of session partitions: a power of two, at most 32,768.
     #[must_use]
     pub fn partition(&self, count: u32) -> Partition {
-        if self.0[..2] == GLOBAL_PREFIX {
+        if self.0[..2] == GLOBAL_PARTITION_KEY_PREFIX {
             return Partition::global(count);
         }
         let leading = u32::from(u16::from_be_bytes([self.0[0], self.0[1]]));
@@ -111,12 +112,12 @@ impl Key {
 }
 
 /// Returns the first two bytes of a session key, which select its partition.
-fn hash_locator(input: &[u8]) -> [u8; 2] {
-    let hash = blake3::Hasher::new_from_context_key(&LOCATOR_KEY).update(input).finalize();
+fn hash_partition_prefix(input: &[u8]) -> [u8; 2] {
+    let hash = blake3::Hasher::new_from_context_key(&PARTITION_PREFIX_CONTEXT_KEY).update(input).finalize();
     match [hash.as_bytes()[0], hash.as_bytes()[1]] {
         // This prefix is reserved. With at most 32,768 partitions, flipping the last bit does not change the
         // partition.
-        GLOBAL_PREFIX => [0xff, 0xfe],
+        GLOBAL_PARTITION_KEY_PREFIX => [0xff, 0xfe],
         locator => locator,
     }
 }

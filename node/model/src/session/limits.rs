@@ -71,7 +71,7 @@ impl SessionLimits {
     /// Returns the limits for policy and principal records, which are stored in the global partition. They
     /// are higher than for sessions, because policies never expire and a principal can have many sessions.
     #[must_use]
-    pub fn global() -> Self {
+    pub fn for_global_partition() -> Self {
         const FOREVER_MS: u64 = 1_000 * 365 * DAY_MS;
         Self {
             set_members_max: 16_384,
@@ -175,6 +175,14 @@ impl SessionLimits {
 
 fn check_range(field: &'static str, actual: u64, min: u64, max: u64) -> Result<(), LimitsError> {
     if (min..=max).contains(&actual) { Ok(()) } else { Err(LimitsError { field, actual, min, max }) }
+}
+
+impl SessionLimits {
+    #[deprecated(note = "renamed to `for_global_partition`")]
+    #[doc(hidden)]
+    pub fn global() -> Self {
+        Self::for_global_partition()
+    }
 }
 
 #[cfg(test)]

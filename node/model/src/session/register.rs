@@ -34,16 +34,16 @@ impl<T> Write<T> {
     }
 
     /// Returns whether `dot` is the ID of this write, or of a write that this write had seen.
-    pub(super) fn covers(&self, dot: Dot) -> bool {
+    pub(super) fn covers_dot(&self, dot: Dot) -> bool {
         let last = if dot.origin == self.dot.origin { self.dot.seq } else { self.seen.get(&dot.origin) };
         dot.seq <= last
     }
 
     /// Returns whether this write was made after seeing `other`, and therefore replaces it.
     fn supersedes(&self, other: &Self) -> bool {
-        !other.covers(self.dot)
-            && self.covers(other.dot)
-            && other.seen.dots.iter().all(|(&origin, &seq)| self.covers(Dot { origin, seq }))
+        !other.covers_dot(self.dot)
+            && self.covers_dot(other.dot)
+            && other.seen.dots.iter().all(|(&origin, &seq)| self.covers_dot(Dot { origin, seq }))
     }
 
     fn canonical_sort_key(&self) -> impl Ord + '_ {

@@ -18,7 +18,7 @@ use super::{
 /// IDs from this value up are never assigned to nodes.
 pub const FOREIGN_REPLICA_MIN: u16 = 0x8000;
 
-const FOREIGN_CONTEXT: &str = "sojourn 2026-11 foreign origin v1";
+const FOREIGN_ORIGIN_HASH_CONTEXT: &str = "sojourn 2026-11 foreign origin v1";
 
 impl Origin {
     /// Returns whether this origin identifies a writer in another cluster.
@@ -37,7 +37,7 @@ impl Origin {
         if self.is_foreign() {
             return self;
         }
-        let mut hasher = blake3::Hasher::new_derive_key(FOREIGN_CONTEXT);
+        let mut hasher = blake3::Hasher::new_derive_key(FOREIGN_ORIGIN_HASH_CONTEXT);
         hasher.update(lineage).update(&self.replica.0.to_be_bytes()).update(&self.incarnation.to_be_bytes());
         let hash = hasher.finalize();
         let [a, b, c, d, e, f, ..] = *hash.as_bytes();
@@ -53,11 +53,11 @@ impl Session {
     /// writers map to the same result.
     #[must_use]
     pub fn with_renamed_origins(mut self, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Self> {
-        self.birth.created = rename_in_stamp(self.birth.created, map_origin);
+        self.birth.created = rename_stamp_origin(self.birth.created, map_origin);
         self.root = match self.root {
-            SessionState::Live(it) => SessionState::Live(rename_in_body(&it, map_origin)?),
+            SessionState::Live(it) => SessionState::Live(rename_body_origins(&it, map_origin)?),
             SessionState::Revoked(mut revocation) => {
-                revocation.stamp = rename_in_stamp(revocation.stamp, map_origin);
+                revocation.stamp = rename_stamp_origin(revocation.stamp, map_origin);
                 SessionState::Revoked(revocation)
             }
         };
@@ -65,36 +65,38 @@ impl Session {
     }
 }
 
-fn rename_in_stamp(stamp: Stamp, map_origin: &dyn Fn(Origin) -> Origin) -> Stamp {
+fn rename_stamp_origin(stamp: Stamp, map_origin: &dyn Fn(Origin) -> Origin) -> Stamp {
     Stamp { origin: map_origin(stamp.origin), ..stamp }
 }
 
-fn rename_in_body(body: &Body, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Body> {
+fn rename_body_origins(body: &Body, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Body> {
     let login = |auth: &AuthBlock| {
-        Some(AuthBlock { epoch_seen: rename_in_vector(&auth.epoch_seen, map_origin)?, ..auth.clone() })
+        Some(AuthBlock { epoch_seen: rename_vector_origins(&auth.epoch_seen, map_origin)?, ..auth.clone() })
     };
     Some(Body {
         last_seen_ms: body.last_seen_ms,
-        idle_timeout_ms: rename_in_register(&body.idle_timeout_ms, map_origin, |timeout_ms| {
+        idle_timeout_ms: rename_register_origins(&body.idle_timeout_ms, map_origin, |timeout_ms| {
             Some(*timeout_ms)
         })?,
-        lapsed: body.lapsed.map(|lapsed| rename_in_stamp(lapsed, map_origin)),
-        auth: rename_in_register(&body.auth, map_origin, login)?,
+        lapsed: body.lapsed.map(|lapsed| rename_stamp_origin(lapsed, map_origin)),
+        auth: rename_register_origins(&body.auth, map_origin, login)?,
         attributes: try_map_values(&body.attributes, |it| {
-            rename_in_register(it, map_origin, |value| Some(value.clone()))
+            rename_register_origins(it, map_origin, |value| Some(value.clone()))
         })?,
-        counters: try_map_values(&body.counters, |it| rename_in_counter(it, map_origin))?,
-        sets: try_map_values(&body.sets, |it| rename_in_members(it, map_origin))?,
-        ids: rename_in_register(&body.ids, map_origin, |it| Some(rename_in_rotation(it, map_origin)))?,
-        replays: rename_in_replays(&body.replays, map_origin)?,
+        counters: try_map_values(&body.counters, |it| rename_counter_origins(it, map_origin))?,
+        sets: try_map_values(&body.sets, |it| rename_set_member_origins(it, map_origin))?,
+        ids: rename_register_origins(&body.ids, map_origin, |it| {
+            Some(rename_rotation_origin(it, map_origin))
+        })?,
+        replays: rename_replay_origins(&body.replays, map_origin)?,
     })
 }
 
-fn rename_in_rotation(original: &Rotation, map_origin: &dyn Fn(Origin) -> Origin) -> Rotation {
-    Rotation { cut: original.cut.map(|cut| rename_in_stamp(cut, map_origin)), ..original.clone() }
+fn rename_rotation_origin(original: &Rotation, map_origin: &dyn Fn(Origin) -> Origin) -> Rotation {
+    Rotation { cut: original.cut.map(|cut| rename_stamp_origin(cut, map_origin)), ..original.clone() }
 }
 
-fn rename_in_replays(original: &Replays, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Replays> {
+fn rename_replay_origins(original: &Replays, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Replays> {
     if original.is_empty() {
         return Some(Replays::default());
     }
@@ -102,9 +104,9 @@ fn rename_in_replays(original: &Replays, map_origin: &dyn Fn(Origin) -> Origin) 
         let dot = Dot { origin: map_origin(mark.dot.origin), seq: mark.dot.seq };
         Replay { dot, ..*mark }
     };
-    let mut marks: Vec<Replay> = original.marks().iter().map(renamed).collect();
+    let mut marks: Vec<Replay> = original.attempts().iter().map(renamed).collect();
     marks.sort_unstable();
-    Replays::from_marks(marks)
+    Replays::from_sorted_attempts(marks)
 }
 
 fn try_map_values<K: Ord + Clone, V>(
@@ -114,7 +116,7 @@ fn try_map_values<K: Ord + Clone, V>(
     original.iter().map(|(key, value)| Some((key.clone(), rename(value)?))).collect()
 }
 
-fn rename_in_vector(
+fn rename_vector_origins(
     original: &VersionVector,
     map_origin: &dyn Fn(Origin) -> Origin,
 ) -> Option<VersionVector> {
@@ -123,7 +125,7 @@ fn rename_in_vector(
     (dots.len() == original.dots.len()).then_some(VersionVector { dots })
 }
 
-fn rename_in_register<T: Clone + PartialEq>(
+fn rename_register_origins<T: Clone + PartialEq>(
     original: &Register<T>,
     map_origin: &dyn Fn(Origin) -> Origin,
     value: impl Fn(&T) -> Option<T>,
@@ -134,7 +136,7 @@ fn rename_in_register<T: Clone + PartialEq>(
             None => None,
         };
         let dot = Dot { origin: map_origin(write.dot.origin), seq: write.dot.seq };
-        Some(Write { dot, hlc: write.hlc, seen: rename_in_vector(&write.seen, map_origin)?, value })
+        Some(Write { dot, hlc: write.hlc, seen: rename_vector_origins(&write.seen, map_origin)?, value })
     };
     let mut writes: Vec<Write<T>> = original.writes().iter().map(renamed).collect::<Option<_>>()?;
     // Renaming changes the order of the origins, so the canonical order must be restored.
@@ -142,7 +144,7 @@ fn rename_in_register<T: Clone + PartialEq>(
     Register::from_writes(writes)
 }
 
-fn rename_in_counter(original: &Counter, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Counter> {
+fn rename_counter_origins(original: &Counter, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Counter> {
     let mut renamed = Counter::default();
     for share in original.shares() {
         renamed.insert_share(Share { origin: map_origin(share.origin), ..share });
@@ -151,11 +153,11 @@ fn rename_in_counter(original: &Counter, map_origin: &dyn Fn(Origin) -> Origin) 
     is_injective.then_some(renamed)
 }
 
-fn rename_in_members(original: &Members, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Members> {
+fn rename_set_member_origins(original: &Members, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Members> {
     try_map_values(original, |presence| {
         let (additions, active) = presence.addition_vectors();
         // The result is unused: this only checks that no two origins collide.
-        rename_in_vector(&additions, map_origin)?;
+        rename_vector_origins(&additions, map_origin)?;
         let mut renamed = Presence::default();
         for (&origin, &seq) in &additions.dots {
             renamed.record_addition(Dot { origin: map_origin(origin), seq }, active.get(&origin) == seq);
@@ -236,7 +238,7 @@ mod tests {
                 }
                 prop_assert_eq!(after.last_seen_ms, before.last_seen_ms);
                 prop_assert_eq!(after.ids.writes().len(), before.ids.writes().len());
-                prop_assert_eq!(after.replays.marks().len(), before.replays.marks().len());
+                prop_assert_eq!(after.replays.attempts().len(), before.replays.attempts().len());
             }
         }
     }
@@ -257,6 +259,6 @@ mod tests {
         let counter = |origin| Counter::default().add(origin, 1).unwrap();
         let mut both = counter(one);
         both.merge(counter(two));
-        assert_eq!(super::rename_in_counter(&both, &|_| one), None);
+        assert_eq!(super::rename_counter_origins(&both, &|_| one), None);
     }
 }

@@ -24,23 +24,23 @@ pub struct Replay {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replays {
     /// The recorded attempts, oldest first.
-    marks: Vec<Replay>,
+    attempts: Vec<Replay>,
 }
 
 impl Replays {
     /// Returns a list with one attempt to use an invalidated session ID. Merge it into a session's list to
     /// record the attempt.
     #[must_use]
-    pub fn mark(dot: Dot, stamp: Stamp) -> Self {
-        Self { marks: vec![Replay { hlc: stamp.hlc, dot }] }
+    pub fn from_attempt(dot: Dot, stamp: Stamp) -> Self {
+        Self { attempts: vec![Replay { hlc: stamp.hlc, dot }] }
     }
 
     /// Returns whether the rate limit allows `replica` to record another attempt to use an invalidated ID.
     /// `now_ms` is in milliseconds since the Unix epoch.
     #[must_use]
-    pub fn may_record(&self, replica: ReplicaId, now_ms: u64) -> bool {
+    pub fn may_record_attempt(&self, replica: ReplicaId, now_ms: u64) -> bool {
         let is_fresh = |mark: &&Replay| now_ms.saturating_sub(mark.hlc >> 16) < REPLAY_INTERVAL_MS;
-        let fresh = self.marks.iter().filter(is_fresh);
+        let fresh = self.attempts.iter().filter(is_fresh);
         // If the list is full of recent replays, this node's own may have been pushed out. Waiting keeps
         // nodes from displacing each other's entries indefinitely.
         fresh.clone().count() < REPLAYS_MAX && fresh.clone().all(|mark| mark.dot.origin.replica != replica)
@@ -48,41 +48,55 @@ impl Replays {
 
     /// Merges another copy into this one, keeping the newest `REPLAYS_MAX` attempts.
     pub fn merge(&mut self, other: Self) {
-        if other.marks.is_empty() {
+        if other.attempts.is_empty() {
             return;
         }
-        self.marks.extend(other.marks);
-        self.marks.sort_unstable();
-        self.marks.dedup();
-        let surplus = self.marks.len().saturating_sub(REPLAYS_MAX);
-        self.marks.drain(..surplus);
+        self.attempts.extend(other.attempts);
+        self.attempts.sort_unstable();
+        self.attempts.dedup();
+        let surplus = self.attempts.len().saturating_sub(REPLAYS_MAX);
+        self.attempts.drain(..surplus);
     }
 
     /// Returns the recorded attempts to use an invalidated session ID, oldest first.
     #[must_use]
-    pub fn marks(&self) -> &[Replay] {
-        &self.marks
+    pub fn attempts(&self) -> &[Replay] {
+        &self.attempts
     }
 
     /// Returns whether no attempt to use an invalidated session ID has been recorded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.marks.is_empty()
+        self.attempts.is_empty()
     }
 
     /// Builds the list from decoded attempts. Returns `None` if there are none, more than `REPLAYS_MAX`, or
     /// if they are not strictly ascending.
-    pub(crate) fn from_marks(marks: Vec<Replay>) -> Option<Self> {
-        let ascending = marks.windows(2).all(|pair| pair[0] < pair[1]);
-        (ascending && (1..=REPLAYS_MAX).contains(&marks.len())).then_some(Self { marks })
+    pub(crate) fn from_sorted_attempts(attempts: Vec<Replay>) -> Option<Self> {
+        let ascending = attempts.windows(2).all(|pair| pair[0] < pair[1]);
+        (ascending && (1..=REPLAYS_MAX).contains(&attempts.len())).then_some(Self { attempts })
     }
 }
 
 impl Replays {
-    #[deprecated(note = "renamed to `may_record`")]
+    #[deprecated(note = "renamed to `may_record_attempt`")]
     #[doc(hidden)]
     pub fn is_due(&self, replica: ReplicaId, now_ms: u64) -> bool {
-        self.may_record(replica, now_ms)
+        self.may_record_attempt(replica, now_ms)
+    }
+}
+
+impl Replays {
+    #[deprecated(note = "renamed to `from_attempt`")]
+    #[doc(hidden)]
+    pub fn mark(dot: Dot, stamp: Stamp) -> Self {
+        Self::from_attempt(dot, stamp)
+    }
+
+    #[deprecated(note = "renamed to `attempts`")]
+    #[doc(hidden)]
+    pub fn marks(&self) -> &[Replay] {
+        self.attempts()
     }
 }
 
@@ -93,21 +107,24 @@ mod tests {
 
     fn replay_at(replica: u16, at_ms: u64) -> Replays {
         let origin = origin(replica, 1);
-        Replays::mark(Dot { origin, seq: at_ms }, Stamp { hlc: at_ms << 16, origin })
+        Replays::from_attempt(Dot { origin, seq: at_ms }, Stamp { hlc: at_ms << 16, origin })
     }
 
     #[test]
     fn records_one_replay_per_node_and_minute_unless_the_list_is_full() {
         let mut replays = replay_at(1, 1_000);
-        assert!(!replays.may_record(ReplicaId(1), 60_999) && replays.may_record(ReplicaId(1), 61_000));
-        assert!(replays.may_record(ReplicaId(2), 1_000));
+        assert!(
+            !replays.may_record_attempt(ReplicaId(1), 60_999)
+                && replays.may_record_attempt(ReplicaId(1), 61_000)
+        );
+        assert!(replays.may_record_attempt(ReplicaId(2), 1_000));
         (2..=9).for_each(|replica| replays.merge(replay_at(replica, 1_000 + u64::from(replica))));
-        let replicas = replays.marks().iter().map(|mark| mark.dot.origin.replica.0);
+        let replicas = replays.attempts().iter().map(|mark| mark.dot.origin.replica.0);
         assert_eq!(replicas.collect::<Vec<_>>(), (2..=9).collect::<Vec<_>>(), "the newest stay");
         assert!(
-            !replays.may_record(ReplicaId(1), 2_000),
+            !replays.may_record_attempt(ReplicaId(1), 2_000),
             "its own mark was pushed out, and there is no room"
         );
-        assert!(replays.may_record(ReplicaId(1), 61_003));
+        assert!(replays.may_record_attempt(ReplicaId(1), 61_003));
     }
 }

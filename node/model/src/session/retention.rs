@@ -2,7 +2,7 @@
 //!
 //! Most sessions have an absolute deadline within 100 days, and their records are kept until then. An
 //! *open-ended* session lives for as long as it is used, like a Redis key. Its absolute deadline is a century
-//! away, so its record is deleted [`RETENTION_MS`] after its last touch or its revocation, but never before
+//! away, so its record is deleted [`RECORD_RETENTION_MS`] after its last touch or its revocation, but never before
 //! it expires. By then, every replica has the tombstone, unless it was unreachable for that whole time.
 
 use super::limits::DAY_MS;
@@ -12,11 +12,11 @@ use super::{Generation, Session, SessionLimits, SessionState};
 ///
 /// As an absolute timeout, it makes a session open-ended, so that it lives for as long as it is used. As an
 /// idle timeout, it means that a Redis key has no TTL.
-pub const OPEN_ENDED_MS: u64 = 100 * 365 * DAY_MS;
+pub const OPEN_ENDED_TIMEOUT_MS: u64 = 100 * 365 * DAY_MS;
 
 /// How long the record of a Redis key, or of a session without an absolute timeout, is kept after its last
 /// use or revocation, in milliseconds.
-pub const RETENTION_MS: u64 = 90 * DAY_MS;
+pub const RECORD_RETENTION_MS: u64 = 90 * DAY_MS;
 
 /// Returns whether a session is open-ended: its absolute deadline is a century away, so it lives for as long
 /// as it is used.
@@ -24,14 +24,15 @@ pub const RETENTION_MS: u64 = 90 * DAY_MS;
 /// The comparison is approximate, because the creation timestamp can be ahead of the wall clock from which
 /// the deadline was computed.
 pub fn is_open_ended(created_ms: u64, absolute_deadline_ms: u64) -> bool {
-    absolute_deadline_ms.saturating_sub(created_ms).abs_diff(OPEN_ENDED_MS) < OPEN_ENDED_MS / 2
+    absolute_deadline_ms.saturating_sub(created_ms).abs_diff(OPEN_ENDED_TIMEOUT_MS)
+        < OPEN_ENDED_TIMEOUT_MS / 2
 }
 
 impl SessionLimits {
     /// Returns whether these limits allow sessions without an absolute timeout. That requires a maximum
     /// absolute timeout of at least `RECORD_RETENTION_MS`, and a maximum idle timeout of at most that.
     pub fn allows_open_ended_sessions(&self) -> bool {
-        (self.idle_timeout_ms_max..=self.absolute_timeout_ms_max).contains(&RETENTION_MS)
+        (self.idle_timeout_ms_max..=self.absolute_timeout_ms_max).contains(&RECORD_RETENTION_MS)
     }
 }
 
@@ -48,12 +49,14 @@ impl Session {
         }
         // A partial record may lack the last touch, so the retention period cannot be counted from it.
         if !self.complete {
-            return deadline_ms.max(created_ms.saturating_add(RETENTION_MS));
+            return deadline_ms.max(created_ms.saturating_add(RECORD_RETENTION_MS));
         }
         match &self.root {
-            SessionState::Revoked(revocation) => revocation.stamp.wall_ms().saturating_add(RETENTION_MS),
+            SessionState::Revoked(revocation) => {
+                revocation.stamp.wall_ms().saturating_add(RECORD_RETENTION_MS)
+            }
             SessionState::Live(body) => {
-                body.last_seen_ms.saturating_add(RETENTION_MS).max(self.expires_at_ms())
+                body.last_seen_ms.saturating_add(RECORD_RETENTION_MS).max(self.expires_at_ms())
             }
         }
     }
@@ -65,14 +68,14 @@ mod tests {
 
     use super::*;
     use crate::session::Liveness;
-    use crate::session::history::{CREATED_MS, ReplicaSimulation, any_history};
+    use crate::session::history::{ReplicaSimulation, SESSION_CREATED_MS, any_history};
     use crate::session::limits::TIMEOUT_MS_CEILING;
 
     proptest! {
         #[test]
         fn record_is_retained_while_its_session_may_be_live(history in any_history()) {
             for mut session in ReplicaSimulation::run(&history).states_and_fragments() {
-                session.birth.absolute_deadline_ms = CREATED_MS + OPEN_ENDED_MS;
+                session.birth.absolute_deadline_ms = SESSION_CREATED_MS + OPEN_ENDED_TIMEOUT_MS;
                 let then = session.liveness(session.retained_until_ms());
                 prop_assert!(matches!(then, Liveness::Expired | Liveness::Revoked));
             }
@@ -81,8 +84,10 @@ mod tests {
 
     #[test]
     fn principals_and_policies_are_not_open_ended() {
-        for lifetime_ms in [2 * TIMEOUT_MS_CEILING, SessionLimits::global().absolute_timeout_ms_max] {
-            assert!(!is_open_ended(CREATED_MS, CREATED_MS + lifetime_ms));
+        for lifetime_ms in
+            [2 * TIMEOUT_MS_CEILING, SessionLimits::for_global_partition().absolute_timeout_ms_max]
+        {
+            assert!(!is_open_ended(SESSION_CREATED_MS, SESSION_CREATED_MS + lifetime_ms));
         }
     }
 }

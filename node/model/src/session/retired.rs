@@ -20,10 +20,10 @@ impl Origin {
 pub struct RetirementFloor {
     /// The node's highest incarnation (restart number) whose writes every replica has. All lower incarnations
     /// are retired too.
-    pub incarnation: u32,
+    pub highest_incarnation: u32,
     /// The total number of log entries that the node wrote in the partition, up to and including
     /// `highest_incarnation`.
-    pub entries: u64,
+    pub log_entry_count: u64,
 }
 
 /// The retired origins of one partition: past runs of nodes whose writes every replica has, and which version
@@ -41,21 +41,21 @@ impl RetiredOrigins {
     /// Returns whether `origin` is retired.
     #[must_use]
     pub fn contains(&self, origin: Origin) -> bool {
-        self.0.get(&origin.replica).is_some_and(|floor| origin.incarnation <= floor.incarnation)
+        self.0.get(&origin.replica).is_some_and(|floor| origin.incarnation <= floor.highest_incarnation)
     }
 
     /// Returns the incarnation up to which a node is retired, with the number of log entries that this
     /// covers. Both are 0 if none of its incarnations is retired.
     #[must_use]
-    pub fn floor(&self, replica: ReplicaId) -> RetirementFloor {
+    pub fn retirement_floor(&self, replica: ReplicaId) -> RetirementFloor {
         self.0.get(&replica).copied().unwrap_or_default()
     }
 
     /// Returns the total number of log entries from retired origins. Version vectors store this number under
     /// [`Origin::RETIRED`].
     #[must_use]
-    pub fn total_entries(&self) -> u64 {
-        self.0.values().fold(0, |sum, floor| sum.saturating_add(floor.entries))
+    pub fn total_log_entries(&self) -> u64 {
+        self.0.values().fold(0, |sum, floor| sum.saturating_add(floor.log_entry_count))
     }
 
     /// Merges another copy into this one, keeping the higher retired incarnation of each node.
@@ -83,8 +83,8 @@ impl RetiredOrigins {
             if *origin != Origin::RETIRED && !self.contains(*origin) && should_retire(*origin) {
                 let floor = extended.0.entry(origin.replica).or_default();
                 *floor = RetirementFloor {
-                    incarnation: origin.incarnation,
-                    entries: floor.entries.saturating_add(*seq),
+                    highest_incarnation: origin.incarnation,
+                    log_entry_count: floor.log_entry_count.saturating_add(*seq),
                 };
             }
         }
@@ -101,7 +101,8 @@ impl RetiredOrigins {
         // A local floor above the proposed one means that the proposal is outdated, which is not a
         // disagreement.
         proposed.0.iter().all(|(replica, floor)| {
-            self.floor(*replica).incarnation > floor.incarnation || local.floor(*replica) == *floor
+            self.retirement_floor(*replica).highest_incarnation > floor.highest_incarnation
+                || local.retirement_floor(*replica) == *floor
         })
     }
 
@@ -110,7 +111,7 @@ impl RetiredOrigins {
     #[must_use]
     pub fn to_vector(&self) -> VersionVector {
         let dot = |(replica, floor): (&ReplicaId, &RetirementFloor)| {
-            (Origin { replica: *replica, incarnation: floor.incarnation }, floor.entries)
+            (Origin { replica: *replica, incarnation: floor.highest_incarnation }, floor.log_entry_count)
         };
         VersionVector { dots: self.0.iter().map(dot).collect() }
     }
@@ -120,7 +121,10 @@ impl RetiredOrigins {
     pub fn from_vector(vector: &VersionVector) -> Self {
         let dots = vector.dots.iter().filter(|(origin, _)| origin.replica != Origin::RETIRED.replica);
         let floor = |(origin, entries): (&Origin, &u64)| {
-            (origin.replica, RetirementFloor { incarnation: origin.incarnation, entries: *entries })
+            (
+                origin.replica,
+                RetirementFloor { highest_incarnation: origin.incarnation, log_entry_count: *entries },
+            )
         };
         Self(dots.map(floor).collect())
     }
@@ -149,7 +153,7 @@ mod tests {
         );
 
         let later = proposed.with_retired(&vector(&[(0, 0, 7), (1, 20, 1)]), |_| true);
-        assert_eq!((later.to_vector(), later.total_entries()), (vector(&[(1, 20, 8)]), 8));
+        assert_eq!((later.to_vector(), later.total_log_entries()), (vector(&[(1, 20, 8)]), 8));
         assert!(none.agrees_with_proposal(&local, &later), "a missed round");
         assert!(later.agrees_with_proposal(&vector(&[]), &proposed), "an outdated round");
     }

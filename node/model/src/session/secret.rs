@@ -14,13 +14,13 @@ pub const SECRET_BYTES: usize = 16;
 ///
 /// An original ID never contains it: generated IDs use the base64url alphabet, and IDs that applications
 /// supply must not use it.
-pub const SEPARATOR: char = '~';
+pub const ROTATED_ID_SEPARATOR: char = '~';
 
 /// Returns whether every byte of `id` is a visible ASCII character other than `~`, which is reserved for
 /// rotated session IDs.
-pub fn has_only_id_characters(id: &[u8]) -> bool {
+pub fn has_only_session_id_characters(id: &[u8]) -> bool {
     // Unlike `all`, a fold does not exit early, so the compiler can vectorize it.
-    id.iter().fold(true, |valid, byte| valid & (b'!'..SEPARATOR as u8).contains(byte))
+    id.iter().fold(true, |valid, byte| valid & (b'!'..ROTATED_ID_SEPARATOR as u8).contains(byte))
 }
 
 /// The keyed hash of the secret part of a rotated session ID. Records store only this hash, so a usable ID
@@ -44,7 +44,7 @@ const IDEMPOTENT_SECRET_DOMAIN: [u8; 2] = [0xff, 2];
 impl SecretHash {
     /// The placeholder for a session's original ID, which has no secret part because it was not created by a
     /// rotation.
-    pub const FIRST: Self = Self([0; 16]);
+    pub const ORIGINAL_ID: Self = Self([0; 16]);
 
     /// Hashes the secret part of a rotated session ID, together with the session's namespace and its original
     /// ID, `first_id`.
@@ -91,7 +91,7 @@ fn domain_keyed_hash(
 
 impl fmt::Debug for SecretHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if *self == Self::FIRST { "SecretHash(first)" } else { "SecretHash(..)" })
+        f.write_str(if *self == Self::ORIGINAL_ID { "SecretHash(first)" } else { "SecretHash(..)" })
     }
 }
 
@@ -117,6 +117,12 @@ impl SecretHash {
     ) -> Self {
         Self::derive(cluster_secret, namespace, first_id, secret)
     }
+}
+
+impl SecretHash {
+    #[deprecated(note = "renamed to `ORIGINAL_ID`")]
+    #[doc(hidden)]
+    pub const FIRST: Self = Self::ORIGINAL_ID;
 }
 
 #[cfg(test)]

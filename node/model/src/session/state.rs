@@ -105,7 +105,7 @@ impl Session {
     /// That requires a revocation, dropped content, a changed idle timeout or a Redis key. Otherwise, both
     /// copies have the same timeouts, so the older copy expired first.
     #[must_use]
-    pub fn may_end_earlier_copies(&self) -> bool {
+    pub fn may_invalidate_older_copies(&self) -> bool {
         self.birth.generation != Generation::NONE
             || self.body().is_none_or(|body| body.lapsed.is_some() || !body.idle_timeout_ms.is_empty())
     }
@@ -123,7 +123,7 @@ impl Session {
     ///
     /// # Errors
     /// Returns a [`DecodeError`] if a state is malformed or exceeds `limits`.
-    pub fn merged<'a>(
+    pub fn decode_and_merge<'a>(
         states: impl IntoIterator<Item = &'a Bytes>,
         limits: &DecodeLimits,
     ) -> Result<Option<Self>, DecodeError> {
@@ -168,9 +168,9 @@ impl Session {
     #[must_use]
     pub fn liveness(&self, now_ms: u64) -> Liveness {
         LivenessInputs {
-            revoked: matches!(self.root, SessionState::Revoked(_)),
-            lapsed: self.body().is_some_and(|body| body.lapsed.is_some()),
-            complete: self.complete,
+            is_revoked: matches!(self.root, SessionState::Revoked(_)),
+            has_lapsed: self.body().is_some_and(|body| body.lapsed.is_some()),
+            is_complete: self.complete,
             absolute_deadline_ms: self.birth.absolute_deadline_ms,
             expires_at_ms: self.expires_at_ms(),
         }
@@ -205,20 +205,20 @@ pub(crate) fn expires_at_ms(absolute_deadline_ms: u64, idle_timeout_ms: u64, las
 /// The fields that determine whether a session may be served. `Session` and `SessionView` share them, so that
 /// both apply the same rules.
 pub(crate) struct LivenessInputs {
-    pub(crate) revoked: bool,
-    pub(crate) lapsed: bool,
-    pub(crate) complete: bool,
+    pub(crate) is_revoked: bool,
+    pub(crate) has_lapsed: bool,
+    pub(crate) is_complete: bool,
     pub(crate) absolute_deadline_ms: u64,
     pub(crate) expires_at_ms: u64,
 }
 
 impl LivenessInputs {
     pub(crate) fn liveness_at(&self, now_ms: u64) -> Liveness {
-        if self.revoked {
+        if self.is_revoked {
             Liveness::Revoked
-        } else if self.lapsed || now_ms >= self.absolute_deadline_ms {
+        } else if self.has_lapsed || now_ms >= self.absolute_deadline_ms {
             Liveness::Expired
-        } else if !self.complete && !crate::injected_bug!(PartialIsServed) {
+        } else if !self.is_complete && !crate::injected_bug!(PartialIsServed) {
             // Another replica may have a later touch, so only the absolute deadline can be checked here.
             Liveness::Partial
         } else if now_ms >= self.expires_at_ms && !crate::injected_bug!(IdleIsNotJudged) {
@@ -232,3 +232,14 @@ impl LivenessInputs {
 #[deprecated(note = "renamed to `SessionState`")]
 #[doc(hidden)]
 pub type Root = SessionState;
+
+impl Session {
+    #[deprecated(note = "renamed to `decode_and_merge`")]
+    #[doc(hidden)]
+    pub fn merged<'a>(
+        states: impl IntoIterator<Item = &'a Bytes>,
+        limits: &DecodeLimits,
+    ) -> Result<Option<Self>, DecodeError> {
+        Self::decode_and_merge(states, limits)
+    }
+}

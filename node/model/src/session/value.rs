@@ -43,13 +43,13 @@ pub struct ValueView<'a> {
     pub kind: ValueKind,
     /// The content of the value.
     pub bytes: &'a [u8],
-    pub(super) record: &'a Bytes,
+    pub(super) record_buffer: &'a Bytes,
 }
 
 impl ValueView<'_> {
     /// Converts the view to a `Value` that shares the record's buffer, without copying.
     pub(crate) fn to_shared_value(self) -> Value {
-        Value { kind: self.kind, bytes: self.record.slice_ref(self.bytes) }
+        Value { kind: self.kind, bytes: self.record_buffer.slice_ref(self.bytes) }
     }
 }
 

@@ -6,7 +6,9 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 
-use super::codec::{self, DecodeError, DecodeLimits, Decoder, NameReader, Reader, RecordHeader, Section};
+use super::codec::{
+    self, DecodeError, DecodeLimits, Decoder, EntryNameReader, Reader, RecordHeader, RecordSection,
+};
 use super::presence::Members;
 use super::state::{LivenessInputs, expires_at_ms};
 use super::{
@@ -25,10 +27,10 @@ pub struct SessionView<'a> {
     /// would be if the session has no login.
     pub(super) decoder: Decoder<'a>,
     /// The bit mask of the `Section`s that the record contains.
-    pub(super) sections: u8,
+    pub(super) section_mask: u8,
     pub(super) last_seen_ms: u64,
     /// The byte range in the record at which `last_seen_ms` is encoded.
-    pub(super) last_seen_range: Range<usize>,
+    pub(super) last_seen_byte_range: Range<usize>,
     optional_metadata: Option<Box<OptionalMetadata>>,
 }
 
@@ -39,7 +41,7 @@ static EMPTY_OPTIONAL_METADATA: LazyLock<OptionalMetadata> = LazyLock::new(Optio
 #[derive(Clone, Default)]
 struct OptionalMetadata {
     idle_timeout_ms: Register<u64>,
-    lapsed: Option<Stamp>,
+    lapse_stamp: Option<Stamp>,
     rotations: Register<Rotation>,
     replays: Replays,
     revocation: Option<Revocation>,
@@ -90,7 +92,7 @@ impl OptionalMetadata {
     fn read(decoder: &mut Decoder<'_>, sections: u8, is_revoked: bool) -> Result<Box<Self>, DecodeError> {
         Ok(Box::new(Self {
             revocation: is_revoked.then(|| decoder.read_revocation()).transpose()?,
-            lapsed: decoder.read_lapse(sections)?,
+            lapse_stamp: decoder.read_lapse_stamp(sections)?,
             rotations: decoder.read_rotations(sections)?,
             replays: decoder.read_replays(sections)?,
             idle_timeout_ms: decoder.peek_idle_timeout_ms(sections)?,
@@ -104,27 +106,28 @@ impl<'a> SessionView<'a> {
     /// # Errors
     /// Returns a [`DecodeError`] if the record is malformed or exceeds `limits`.
     pub fn open(record: &'a Bytes, limits: &DecodeLimits) -> Result<Self, DecodeError> {
-        limits.check_len(record)?;
+        limits.check_record_size(record)?;
         let mut reader = Reader::new(record, limits.items_max);
-        let (header, origins) = codec::read_header(&mut reader)?;
-        let mut decoder = Decoder { reader, origins, created_ms: header.created.wall_ms() };
-        let sections = if header.revoked { 0 } else { Section::read_mask(&mut decoder.reader)? };
+        let (header, origin_table) = codec::read_header(&mut reader)?;
+        let mut decoder =
+            Decoder { reader, origin_table, session_created_ms: header.creation_stamp.wall_ms() };
+        let section_mask = if header.is_revoked { 0 } else { RecordSection::read_mask(&mut decoder.reader)? };
         let last_seen_at = decoder.reader.position();
-        let last_seen_ms = decoder.read_last_seen_ms(sections)?;
-        let last_seen_range = last_seen_at..decoder.reader.position();
+        let last_seen_ms = decoder.read_last_seen_ms(section_mask)?;
+        let last_seen_byte_range = last_seen_at..decoder.reader.position();
         // A changed idle timeout has no section bit, because it is stored as an attribute. Only a lookahead
         // can detect it.
-        let has_extras = header.revoked
-            || [Section::Lapse, Section::Rotations, Section::Replays]
+        let has_extras = header.is_revoked
+            || [RecordSection::Lapse, RecordSection::Rotations, RecordSection::Replays]
                 .into_iter()
-                .any(|it| it.is_in(sections))
-            || decoder.peek_idle_timeout_with(sections, |_| Ok(()))?.is_some();
+                .any(|it| it.is_in_mask(section_mask))
+            || decoder.peek_idle_timeout_with(section_mask, |_| Ok(()))?.is_some();
         let optional_metadata = if has_extras {
-            Some(OptionalMetadata::read(&mut decoder, sections, header.revoked)?)
+            Some(OptionalMetadata::read(&mut decoder, section_mask, header.is_revoked)?)
         } else {
             None
         };
-        Ok(Self { header, decoder, sections, last_seen_ms, last_seen_range, optional_metadata })
+        Ok(Self { header, decoder, section_mask, last_seen_ms, last_seen_byte_range, optional_metadata })
     }
 
     fn optional_metadata(&self) -> &OptionalMetadata {
@@ -145,7 +148,7 @@ impl<'a> SessionView<'a> {
     /// Returns the timestamp of the session's creation, which also identifies the node that created it.
     #[must_use]
     pub fn created(&self) -> Stamp {
-        self.header.created
+        self.header.creation_stamp
     }
 
     /// Returns the generation of a Redis key, which increases when the key is deleted or recreated.
@@ -156,8 +159,8 @@ impl<'a> SessionView<'a> {
 
     /// Returns the logout rule of a Redis key (whether it may be written again after a delete), encoded in
     /// two bits.
-    pub fn tag(&self) -> u8 {
-        self.header.tag
+    pub fn logout_rule_tag(&self) -> u8 {
+        self.header.logout_rule_tag
     }
 
     /// Returns when the session expires even if it is in use, in milliseconds since the Unix epoch.
@@ -202,7 +205,7 @@ impl<'a> SessionView<'a> {
     /// Returns whether the record is the session's full state, rather than only some changes to it.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        self.header.complete
+        self.header.is_complete
     }
 
     /// Returns the revocation, if the session was revoked.
@@ -214,8 +217,8 @@ impl<'a> SessionView<'a> {
     /// Returns the timestamp of the write that dropped the session's content after its idle timeout, or
     /// `None` if there was no such write.
     #[must_use]
-    pub fn lapsed(&self) -> Option<Stamp> {
-        self.optional_metadata().lapsed
+    pub fn lapse_stamp(&self) -> Option<Stamp> {
+        self.optional_metadata().lapse_stamp
     }
 
     /// Returns the session with only its metadata, which is enough to evaluate its deadlines.
@@ -223,7 +226,7 @@ impl<'a> SessionView<'a> {
     pub fn without_content(&self) -> Session {
         let birth = self.header.to_creation_metadata();
         let last_seen_ms = self.last_seen_ms;
-        let lapsed = self.optional_metadata().lapsed;
+        let lapsed = self.optional_metadata().lapse_stamp;
         let idle_timeout_ms = self.optional_metadata().idle_timeout_ms.clone();
         let body = Body { last_seen_ms, idle_timeout_ms, lapsed, ..Body::default() };
         let root = self
@@ -231,20 +234,20 @@ impl<'a> SessionView<'a> {
             .revocation
             .clone()
             .map_or(SessionState::Live(body), SessionState::Revoked);
-        Session { birth, complete: self.header.complete, root }
+        Session { birth, complete: self.header.is_complete, root }
     }
 
     /// Returns whether the session was revoked, or dropped its content after the idle timeout, like
     /// [`super::Session::has_ended`].
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.header.revoked || self.optional_metadata().lapsed.is_some()
+        self.header.is_revoked || self.optional_metadata().lapse_stamp.is_some()
     }
 
     /// Returns when the session expires unless it is touched again, like [`super::Session::expires_at_ms`].
     #[must_use]
     pub fn expires_at_ms(&self) -> u64 {
-        if self.header.revoked {
+        if self.header.is_revoked {
             return self.header.absolute_deadline_ms;
         }
         expires_at_ms(self.header.absolute_deadline_ms, self.idle_timeout_ms(), self.last_seen_ms)
@@ -254,9 +257,9 @@ impl<'a> SessionView<'a> {
     #[must_use]
     pub fn liveness(&self, now_ms: u64) -> Liveness {
         LivenessInputs {
-            revoked: self.header.revoked,
-            lapsed: self.optional_metadata().lapsed.is_some(),
-            complete: self.header.complete,
+            is_revoked: self.header.is_revoked,
+            has_lapsed: self.optional_metadata().lapse_stamp.is_some(),
+            is_complete: self.header.is_complete,
             absolute_deadline_ms: self.header.absolute_deadline_ms,
             expires_at_ms: self.expires_at_ms(),
         }
@@ -274,10 +277,10 @@ impl<'a> SessionView<'a> {
     /// Decodes the login that is in effect, without copying its strings. The view advances past the login, so
     /// later calls return `None`.
     pub fn take_login(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
-        if !Section::Auth.is_in(self.sections) {
+        if !RecordSection::Auth.is_in_mask(self.section_mask) {
             return Ok(None);
         }
-        self.sections &= !(Section::Auth as u8);
+        self.section_mask &= !(RecordSection::Auth as u8);
         self.read_winning_login()
     }
 
@@ -295,7 +298,7 @@ impl<'a> SessionView<'a> {
     /// returns all content.
     pub fn selected_content(mut self, attributes: &[String]) -> Result<Content<'a>, DecodeError> {
         let mut content = Content { auth: self.take_login()?.map(AuthBlock::from), ..Content::default() };
-        if Section::Attributes.is_in(self.sections) {
+        if RecordSection::Attributes.is_in_mask(self.section_mask) {
             content.attributes.reserve(8);
         }
         self.for_each_entry(attributes, |entry| match entry {
@@ -324,22 +327,22 @@ impl<'a> SessionView<'a> {
         if !attributes.is_empty() {
             return self.for_each_wanted_attribute(attributes, visit);
         }
-        if Section::Attributes.is_in(self.sections) {
-            self.for_each_name(|view, name| {
+        if RecordSection::Attributes.is_in_mask(self.section_mask) {
+            self.for_each_entry_name(|view, name| {
                 // The attribute with the empty name stores the idle timeout, and is not part of the content.
                 let value = view.read_winning_value()?.filter(|_| !name.is_empty());
                 value.into_iter().for_each(|value| visit(ContentEntry::Attribute(name, value)));
                 Ok(())
             })?;
         }
-        if Section::Counters.is_in(self.sections) {
-            self.for_each_name(|view, name| {
+        if RecordSection::Counters.is_in_mask(self.section_mask) {
+            self.for_each_entry_name(|view, name| {
                 visit(ContentEntry::Counter(name, view.read_counter_value()?));
                 Ok(())
             })?;
         }
-        if Section::Sets.is_in(self.sections) {
-            self.for_each_name(|view, name| {
+        if RecordSection::Sets.is_in_mask(self.section_mask) {
+            self.for_each_entry_name(|view, name| {
                 visit(ContentEntry::Set(name, view.read_present_members()?));
                 Ok(())
             })?;
@@ -352,35 +355,35 @@ impl<'a> SessionView<'a> {
     ///
     /// # Errors
     /// Returns a `DecodeError` if the record is malformed, like [`Self::content`].
-    pub(crate) fn has_any_set(mut self, wanted: &[&str]) -> Result<bool, DecodeError> {
-        if !Section::Sets.is_in(self.sections) {
+    pub(crate) fn has_any_named_set(mut self, wanted: &[&str]) -> Result<bool, DecodeError> {
+        if !RecordSection::Sets.is_in_mask(self.section_mask) {
             return Ok(false);
         }
-        if Section::Auth.is_in(self.sections) {
+        if RecordSection::Auth.is_in_mask(self.section_mask) {
             self.decoder.skip_auth()?;
         }
-        if Section::Attributes.is_in(self.sections) {
-            self.for_each_name(|view, _| view.decoder.skip_attribute())?;
+        if RecordSection::Attributes.is_in_mask(self.section_mask) {
+            self.for_each_entry_name(|view, _| view.decoder.skip_attribute())?;
         }
-        if Section::Counters.is_in(self.sections) {
-            self.for_each_name(|view, _| view.decoder.for_each_share(|_| {}))?;
+        if RecordSection::Counters.is_in_mask(self.section_mask) {
+            self.for_each_entry_name(|view, _| view.decoder.for_each_counter_share(|_| {}))?;
         }
-        let mut names = NameReader::default();
-        while let Some(name) = names.next(&mut self.decoder.reader)? {
+        let mut names = EntryNameReader::default();
+        while let Some(name) = names.read_next_name(&mut self.decoder.reader)? {
             if wanted.contains(&name) {
                 return Ok(true);
             }
-            self.decoder.skip_members()?;
+            self.decoder.skip_set_members()?;
         }
         Ok(false)
     }
 
-    fn for_each_name(
+    fn for_each_entry_name(
         &mut self,
         mut read: impl FnMut(&mut Self, &'a str) -> Result<(), DecodeError>,
     ) -> Result<(), DecodeError> {
-        let mut names = NameReader::default();
-        while let Some(name) = names.next(&mut self.decoder.reader)? {
+        let mut names = EntryNameReader::default();
+        while let Some(name) = names.read_next_name(&mut self.decoder.reader)? {
             read(self, name)?;
         }
         Ok(())
@@ -392,7 +395,7 @@ impl<'a> SessionView<'a> {
         wanted: &[impl AsRef<str>],
         mut visit: impl FnMut(ContentEntry<'a>),
     ) -> Result<(), DecodeError> {
-        let mut has_more = Section::Attributes.is_in(self.sections);
+        let mut has_more = RecordSection::Attributes.is_in_mask(self.section_mask);
         let mut missing = wanted.len();
         while has_more && missing > 0 {
             let name;
@@ -410,14 +413,14 @@ impl<'a> SessionView<'a> {
     }
 
     /// Reads the login register and returns the winning login, by the same rule as
-    /// [`Register::lowest_privilege`].
+    /// [`Register::winning_login`].
     fn read_winning_login(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
         let mut lowest = None;
         let mut login = None;
         loop {
             let (stamp, has_more) = self.decoder.read_stamp_before_value()?;
             let auth = self.decoder.read_auth_view()?;
-            let privilege = (auth.as_ref().map(|auth| auth.level), stamp);
+            let privilege = (auth.as_ref().map(|auth| auth.assurance_level), stamp);
             if lowest.is_none_or(|lowest| privilege < lowest) {
                 (lowest, login) = (Some(privilege), auth);
             }
@@ -446,15 +449,15 @@ impl<'a> SessionView<'a> {
 
     fn read_counter_value(&mut self) -> Result<i64, DecodeError> {
         let mut sum = 0;
-        self.decoder.for_each_share(|share| sum += share.net_amount())?;
+        self.decoder.for_each_counter_share(|share| sum += share.net_amount())?;
         Ok(counter::clamp_to_i64(sum))
     }
 
     fn read_present_members(&mut self) -> Result<Vec<Bytes>, DecodeError> {
         let mut present = Vec::new();
-        self.decoder.for_each_member(|decoder, member| {
+        self.decoder.for_each_set_member(|decoder, member| {
             let mut is_present = false;
-            decoder.for_each_addition(|_, is_active| is_present |= is_active)?;
+            decoder.for_each_member_addition(|_, is_active| is_present |= is_active)?;
             present.extend(is_present.then_some(member));
             Ok(())
         })?;
@@ -470,7 +473,7 @@ impl<'a> From<&'a super::Body> for Content<'a> {
             members.iter().filter(|(_, it)| it.is_present()).map(|(member, _)| member.clone()).collect()
         };
         Self {
-            auth: body.auth.lowest_privilege().and_then(|write| write.value.clone()),
+            auth: body.auth.winning_login().and_then(|write| write.value.clone()),
             attributes: body
                 .attributes
                 .iter()
@@ -499,5 +502,13 @@ impl<'a> SessionView<'a> {
     #[doc(hidden)]
     pub fn head(&self) -> Session {
         self.without_content()
+    }
+}
+
+impl<'a> SessionView<'a> {
+    #[deprecated(note = "renamed to `lapse_stamp`")]
+    #[doc(hidden)]
+    pub fn lapsed(&self) -> Option<Stamp> {
+        self.lapse_stamp()
     }
 }

@@ -5,7 +5,7 @@ use super::{StepContext, StepError, StepOutput};
 use crate::command::Reply;
 use crate::session::{Liveness, Session, SessionState};
 use crate::validate::limits::check_entry_counts;
-use crate::validate::replicated::{LocalWrites, newest_hlc, validate_state};
+use crate::validate::replicated::{LocalWriteRange, check_no_forged_local_writes, newest_hlc};
 
 /// Merges an exported session into the existing state. The entire imported state is replicated, because other
 /// replicas have no other way to receive its writes.
@@ -53,7 +53,7 @@ fn finish_import(
     let is_not_live = state.liveness(ctx.now_ms) != Liveness::Live;
     // An ended session is worth storing only while it is retained, and only if it can end an older copy that
     // is still live.
-    if is_not_live && (state.retained_until_ms() <= ctx.now_ms || !state.may_end_earlier_copies()) {
+    if is_not_live && (state.retained_until_ms() <= ctx.now_ms || !state.may_invalidate_older_copies()) {
         return Err(StepError::Expired);
     }
     if let Some(body) = state.body() {
@@ -68,8 +68,10 @@ fn validate_import(imported: &Session, ctx: &StepContext<'_>) -> Result<(), Step
         return Err(invalid_state("must be a complete session".into()));
     }
     if imported.body().is_some() {
-        let local_writes = LocalWrites { origin: ctx.dot.origin, last_seq: ctx.dot.seq.saturating_sub(1) };
-        validate_state(imported, local_writes).map_err(|invalid| invalid_state(invalid.to_string()))?;
+        let local_writes =
+            LocalWriteRange { origin: ctx.dot.origin, last_seq: ctx.dot.seq.saturating_sub(1) };
+        check_no_forged_local_writes(imported, local_writes)
+            .map_err(|invalid| invalid_state(invalid.to_string()))?;
     }
     // Other nodes would defer a write with a future timestamp.
     if newest_hlc(imported) > ctx.stamp.hlc {

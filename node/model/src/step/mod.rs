@@ -11,15 +11,15 @@ use crate::session::{
 
 use crate::command::{Changes, Command, Create, Expectation, Reply, Rotate, SetChange, Update};
 use crate::validate::limits::{
-    check_auth, check_changes, check_create_timeouts, check_entry_counts, check_grace_period,
+    check_change_sizes, check_create_timeouts, check_entry_counts, check_grace_period, check_login_size,
 };
 use import::import_session;
-pub use overwrite::{OverwriteOutcome, overwritten_attributes, try_overwrite};
+pub use overwrite::{OverwriteOutcome, overwritten_attributes, try_overwrite_attributes};
 pub use redis_key::REDIS_DELETE_REASON;
 
 /// The divisor of the idle timeout that gives the smallest deadline extension worth writing. With 20, using a
 /// session causes a write only once 5% of its idle timeout has passed.
-const TOUCH_THRESHOLD_DIVISOR: u64 = 20;
+const TOUCH_WRITE_THRESHOLD_DIVISOR: u64 = 20;
 
 /// The largest difference at which a requested idle timeout counts as unchanged, in milliseconds. It also
 /// applies to the resulting deadline. Clients recompute the timeout for each request, so it varies slightly.
@@ -123,12 +123,12 @@ pub fn step(
         Command::Update(update) => {
             update_session(require_accepted_id(require_live(state, ctx)?, ctx)?, update, ctx)
         }
-        Command::Touch => touch(require_accepted_id(require_live(state, ctx)?, ctx)?, ctx),
-        Command::Rotate(rotate) => self::rotate(require_live(state, ctx)?, rotate, ctx),
-        Command::MarkReplay => mark_replay(require_live(state, ctx)?, ctx),
-        Command::Revoke { reason } => revoke(state, reason, ctx),
-        Command::Lapse { last_seen_ms } => lapse(state, *last_seen_ms, ctx),
-        Command::Merge(brought) => import_session(state, brought, ctx),
+        Command::Touch => touch_session(require_accepted_id(require_live(state, ctx)?, ctx)?, ctx),
+        Command::Rotate(rotate) => self::rotate_session_id(require_live(state, ctx)?, rotate, ctx),
+        Command::MarkReplay => record_replay_attempt(require_live(state, ctx)?, ctx),
+        Command::Revoke { reason } => revoke_session(state, reason, ctx),
+        Command::Lapse { last_seen_ms } => lapse_idle_session(state, *last_seen_ms, ctx),
+        Command::Merge(imported) => import_session(state, imported, ctx),
         Command::Key(write) => redis_key::apply_key_write(state, write, ctx),
     }
 }
@@ -158,7 +158,11 @@ fn check_presented_id(state: &Session, ctx: &StepContext<'_>) -> IdVerdict {
     state.body().map_or(IdVerdict::Unknown, |body| body.ids.check_id(&ctx.shown, ctx.now_ms))
 }
 
-fn rotate(mut state: Session, rotate: &Rotate, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
+fn rotate_session_id(
+    mut state: Session,
+    rotate: &Rotate,
+    ctx: &StepContext<'_>,
+) -> Result<StepOutput, StepError> {
     let reply = Reply::Rotated { secret: rotate.secret };
     let current_timeout_ms = state.idle_timeout_ms();
     let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
@@ -183,16 +187,16 @@ fn rotate(mut state: Session, rotate: &Rotate, ctx: &StepContext<'_>) -> Result<
     Ok(StepOutput { state, fragment, reply })
 }
 
-fn mark_replay(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
+fn record_replay_attempt(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
     let reply = Reply::ReplayMarked;
     let is_replaced = check_presented_id(&state, ctx) == IdVerdict::Replaced;
     let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
     // Replay marks are rate-limited per replica, so that repeated use of an old ID does not cause a write
     // each time.
-    if !is_replaced || !body.replays.may_record(ctx.dot.origin.replica, ctx.now_ms) {
+    if !is_replaced || !body.replays.may_record_attempt(ctx.dot.origin.replica, ctx.now_ms) {
         return Ok(StepOutput { state, fragment: None, reply });
     }
-    let replays = Replays::mark(ctx.dot, ctx.stamp);
+    let replays = Replays::from_attempt(ctx.dot, ctx.stamp);
     body.replays.merge(replays.clone());
     let fragment = Some(state.fragment(Body { replays, ..Body::default() }));
     Ok(StepOutput { state, fragment, reply })
@@ -218,7 +222,7 @@ fn create_session(
         absolute_deadline_ms: ctx.now_ms.saturating_add(create.absolute_timeout_ms),
         idle_timeout_ms: create.idle_timeout_ms,
         generation: Generation::NONE,
-        tag: 0,
+        logout_rule_tag: 0,
     });
     if let SessionState::Live(body) = &mut session.root {
         let fragment = build_fragment(body, &create.changes, ctx)?;
@@ -257,7 +261,7 @@ fn check_expectations(body: &Body, expected: &[Expectation]) -> Result<(), StepE
     }
 }
 
-fn touch(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
+fn touch_session(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
     let idle_timeout_ms = state.idle_timeout_ms();
     let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
     let mut fragment = None;
@@ -308,7 +312,7 @@ fn idle_timeout_after_touch_ms(
     }
     let requested_ms =
         update.idle_timeout_ms.map_or(current_timeout_ms, |ms| ctx.limits.nearest_idle_timeout_ms(ms));
-    let tolerance_ms = (requested_ms / TOUCH_THRESHOLD_DIVISOR).min(IDLE_TIMEOUT_TOLERANCE_MS);
+    let tolerance_ms = (requested_ms / TOUCH_WRITE_THRESHOLD_DIVISOR).min(IDLE_TIMEOUT_TOLERANCE_MS);
     let new_deadline_ms = ctx.now_ms.saturating_add(requested_ms);
     // A client that wants a fixed deadline requests a shorter timeout each time, so compare the deadlines as
     // well as the timeouts.
@@ -323,10 +327,10 @@ fn idle_timeout_after_touch_ms(
 }
 
 fn exceeds_touch_threshold(last_seen_ms: u64, idle_timeout_ms: u64, now_ms: u64) -> bool {
-    now_ms.saturating_sub(last_seen_ms) > idle_timeout_ms / TOUCH_THRESHOLD_DIVISOR
+    now_ms.saturating_sub(last_seen_ms) > idle_timeout_ms / TOUCH_WRITE_THRESHOLD_DIVISOR
 }
 
-fn revoke(
+fn revoke_session(
     state: Option<Session>,
     reason: &std::sync::Arc<str>,
     ctx: &StepContext<'_>,
@@ -353,7 +357,11 @@ fn revoke(
     Ok(StepOutput { state: ended.clone(), fragment: Some(ended), reply })
 }
 
-fn lapse(state: Option<Session>, last_seen_ms: u64, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
+fn lapse_idle_session(
+    state: Option<Session>,
+    last_seen_ms: u64,
+    ctx: &StepContext<'_>,
+) -> Result<StepOutput, StepError> {
     let state = state.ok_or(StepError::NotFound)?;
     let lapsed = state.lapsed(last_seen_ms, ctx.stamp);
     let was_touched_since = state.body().is_some_and(|body| body.last_seen_ms > last_seen_ms);
@@ -374,7 +382,7 @@ fn revocation_reply(revocation: &Revocation) -> Reply {
 /// Builds the partial body that applies `changes` when it is merged into `body`. All changes share one write
 /// ID and one timestamp.
 fn build_fragment(body: &Body, changes: &Changes, ctx: &StepContext<'_>) -> Result<Body, StepError> {
-    check_changes(changes, ctx.limits)?;
+    check_change_sizes(changes, ctx.limits)?;
     let mut fragment = Body::default();
     for name in &changes.remove_attributes {
         let existing = body.attributes.get(name).filter(|register| register.value().is_some());
@@ -406,7 +414,7 @@ fn write_login(
     auth: &AuthBlock,
     ctx: &StepContext<'_>,
 ) -> Result<Register<AuthBlock>, StepError> {
-    check_auth(auth, ctx.limits)?;
+    check_login_size(auth, ctx.limits)?;
     if crate::injected_bug!(LoginKeepsTheOneBefore) {
         return Ok(Register::default().write(ctx.dot, ctx.stamp.hlc, Some(auth.clone())));
     }

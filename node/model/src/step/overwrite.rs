@@ -6,7 +6,7 @@ use super::{StepContext, idle_timeout_after_touch_ms};
 use crate::command::{Changes, Command, KeyAction, KeyWrite, TtlChange};
 use crate::session::codec::patch::{Patch, PatchTarget};
 use crate::session::{AttributeRef, AttributeRefs, Body, IdVerdict, Liveness, SessionView};
-use crate::validate::limits::{check_attribute, check_encoded_size, check_entry_counts};
+use crate::validate::limits::{check_attribute_size, check_encoded_size, check_entry_counts};
 
 /// The result of an update that overwrites attributes directly in the encoded record, without decoding the
 /// session.
@@ -22,7 +22,7 @@ pub enum OverwriteOutcome {
 pub fn overwritten_attributes(command: &Command) -> Option<AttributeRefs<'_>> {
     let changes = match command {
         Command::Update(update) if update.expected.is_empty() => &update.changes,
-        Command::Key(KeyWrite { action: KeyAction::Change, changes, .. }) => changes,
+        Command::Key(KeyWrite { action: KeyAction::Update, changes, .. }) => changes,
         _ => return None,
     };
     let Changes { set_attributes, remove_attributes, add_counters, change_sets, set_auth } = changes;
@@ -38,7 +38,7 @@ pub fn overwritten_attributes(command: &Command) -> Option<AttributeRefs<'_>> {
 ///
 /// Returns `None` if the record cannot be patched or the command might be rejected. The caller must then use
 /// `step`.
-pub fn try_overwrite(
+pub fn try_overwrite_attributes(
     view: SessionView<'_>,
     attributes: &[AttributeRef<'_>],
     command: &Command,
@@ -61,7 +61,7 @@ pub fn try_overwrite(
                 None => 0,
             }
         }
-        Command::Key(write) if write.generation == view.generation() => match write.ttl {
+        Command::Key(write) if write.observed_generation == view.generation() => match write.ttl_change {
             TtlChange::Keep if !attributes.is_empty() => 0,
             TtlChange::Set(ttl_ms)
                 if idle_timeout_for_ttl(ttl_ms, write.now_ms, view.last_seen_ms()) == current_timeout_ms =>
@@ -72,10 +72,10 @@ pub fn try_overwrite(
         },
         _ => return None,
     };
-    attributes.iter().try_for_each(|attribute| check_attribute(*attribute, ctx.limits)).ok()?;
+    attributes.iter().try_for_each(|attribute| check_attribute_size(*attribute, ctx.limits)).ok()?;
     let record = view.record();
     let patch_target =
-        PatchTarget::locate(view, attributes.iter().map(|attribute| attribute.name)).ok()??;
+        PatchTarget::locate_attributes(view, attributes.iter().map(|attribute| attribute.name)).ok()??;
     check_entry_counts(&Body::default(), &patch_target.entry_counts, ctx.limits).ok()?;
     let patch = patch_target.build_write_patch((ctx.dot, ctx.stamp.hlc), attributes, last_seen_ms)?;
     check_encoded_size(patch.patched_len(record), ctx.limits).ok()?;

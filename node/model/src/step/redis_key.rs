@@ -3,7 +3,7 @@
 
 use super::{StepContext, StepError, StepOutput, build_fragment, revocation_reply};
 use crate::command::{GenerationCause, KeyAction, KeyWrite, NewGeneration, Reply, TtlChange};
-use crate::session::retention::OPEN_ENDED_MS;
+use crate::session::retention::OPEN_ENDED_TIMEOUT_MS;
 use crate::session::{Body, CreationMetadata, Generation, Revocation, Session, SessionState};
 use crate::validate::limits::check_entry_counts;
 
@@ -18,22 +18,22 @@ pub(super) fn apply_key_write(
     ctx: &StepContext<'_>,
 ) -> Result<StepOutput, StepError> {
     match &write.action {
-        KeyAction::Change => update_generation(state.ok_or(StepError::Revoked)?, write, ctx),
-        KeyAction::Begin(birth) => start_generation(state, birth, write, ctx),
-        KeyAction::Delete { namespace, raises_epoch } => {
+        KeyAction::Update => update_existing_key(state.ok_or(StepError::Revoked)?, write, ctx),
+        KeyAction::StartGeneration(birth) => start_key_generation(state, birth, write, ctx),
+        KeyAction::Delete { namespace, assigns_generation } => {
             // Write a tombstone even if the key is unknown here, because another replica may have it.
             let mut birth = state.map_or_else(
                 || CreationMetadata {
                     namespace: namespace.clone(),
                     created: ctx.stamp,
-                    absolute_deadline_ms: ctx.stamp.wall_ms().saturating_add(OPEN_ENDED_MS),
+                    absolute_deadline_ms: ctx.stamp.wall_ms().saturating_add(OPEN_ENDED_TIMEOUT_MS),
                     idle_timeout_ms: 0,
                     generation: Generation::NONE,
-                    tag: 0,
+                    logout_rule_tag: 0,
                 },
                 |state| state.birth,
             );
-            if *raises_epoch || birth.generation != Generation::NONE {
+            if *assigns_generation || birth.generation != Generation::NONE {
                 birth.generation = birth.generation.after_delete(ctx.stamp.hlc);
             }
             let revocation =
@@ -47,12 +47,12 @@ pub(super) fn apply_key_write(
 
 /// Updates a Redis key, provided that it was not deleted or recreated since the writer read it. The deadline
 /// is not checked again, because the write takes effect as of that read, when the key was live.
-fn update_generation(
+fn update_existing_key(
     mut state: Session,
     write: &KeyWrite,
     ctx: &StepContext<'_>,
 ) -> Result<StepOutput, StepError> {
-    if state.birth.generation != write.generation || state.has_ended() || !state.complete {
+    if state.birth.generation != write.observed_generation || state.has_ended() || !state.complete {
         return Err(StepError::Revoked);
     }
     let idle_timeout_ms = state.idle_timeout_ms();
@@ -64,17 +64,19 @@ fn update_generation(
     Ok(StepOutput { state, fragment, reply: Reply::Updated })
 }
 
-fn start_generation(
+fn start_key_generation(
     existing: Option<Session>,
     birth: &NewGeneration,
     write: &KeyWrite,
     ctx: &StepContext<'_>,
 ) -> Result<StepOutput, StepError> {
-    let generation = match birth.succession {
-        GenerationCause::SingleUse => Generation::NONE,
-        GenerationCause::Recreation => write.generation.recreated(write.now_ms),
-        GenerationCause::Compaction => write.generation.renewed(),
-        GenerationCause::Delete => write.generation.after_delete(ctx.stamp.hlc).renewed(),
+    let generation = match birth.cause {
+        GenerationCause::UnversionedCreation => Generation::NONE,
+        GenerationCause::Recreation => write.observed_generation.after_recreation(write.now_ms),
+        GenerationCause::Compaction => write.observed_generation.after_renewal(),
+        GenerationCause::DeleteAndRecreate => {
+            write.observed_generation.after_delete(ctx.stamp.hlc).after_renewal()
+        }
     };
     let mut body = Body { last_seen_ms: write.now_ms, ..Body::default() };
     body.merge(build_key_fragment(&body, birth.idle_timeout_ms, write, ctx)?);
@@ -85,7 +87,7 @@ fn start_generation(
         absolute_deadline_ms: ctx.stamp.wall_ms().saturating_add(birth.absolute_timeout_ms),
         idle_timeout_ms: birth.idle_timeout_ms,
         generation,
-        tag: if generation == Generation::NONE { 0 } else { birth.tag },
+        logout_rule_tag: if generation == Generation::NONE { 0 } else { birth.logout_rule_tag },
     };
     let created = Session { birth, complete: true, root: SessionState::Live(body) };
     let mut state = created.clone();
@@ -107,14 +109,14 @@ fn build_key_fragment(
     ctx: &StepContext<'_>,
 ) -> Result<Body, StepError> {
     let mut fragment = build_fragment(body, &write.changes, ctx)?;
-    let timeout_ms = match write.ttl {
+    let timeout_ms = match write.ttl_change {
         TtlChange::Keep => return Ok(fragment),
         TtlChange::Set(ttl_ms) => Some(idle_timeout_for_ttl(ttl_ms, write.now_ms, body.last_seen_ms)),
-        TtlChange::Pin => Some(OPEN_ENDED_MS),
-        TtlChange::Unpin => None,
+        TtlChange::Persist => Some(OPEN_ENDED_TIMEOUT_MS),
+        TtlChange::RestoreInitial => None,
     };
     fragment.last_seen_ms = write.now_ms;
-    if timeout_ms != Some(idle_timeout_ms) || write.ttl == TtlChange::Pin {
+    if timeout_ms != Some(idle_timeout_ms) || write.ttl_change == TtlChange::Persist {
         fragment.idle_timeout_ms = body.idle_timeout_ms.write(ctx.dot, ctx.stamp.hlc, timeout_ms);
     }
     Ok(fragment)
@@ -125,5 +127,9 @@ fn build_key_fragment(
 /// The timeout counts from `last_seen_ms`, which never moves backward. A node with a faster clock may have
 /// set it later than `now_ms`, so the difference is subtracted.
 pub(super) fn idle_timeout_for_ttl(ttl_ms: u64, now_ms: u64, last_seen_ms: u64) -> u64 {
-    if ttl_ms == OPEN_ENDED_MS { ttl_ms } else { ttl_ms.saturating_sub(last_seen_ms.saturating_sub(now_ms)) }
+    if ttl_ms == OPEN_ENDED_TIMEOUT_MS {
+        ttl_ms
+    } else {
+        ttl_ms.saturating_sub(last_seen_ms.saturating_sub(now_ms))
+    }
 }

@@ -21,7 +21,7 @@ pub fn run_step(
     limits: &SessionLimits,
 ) -> StepOutput {
     let stamp = Stamp { hlc: now_ms << 16, origin: dot.origin };
-    let shown = SecretHash::FIRST;
+    let shown = SecretHash::ORIGINAL_ID;
     let unread = SkippedCounts::default();
     step(state, command, &StepContext { dot, stamp, now_ms, shown, limits, unread }).unwrap()
 }

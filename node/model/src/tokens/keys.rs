@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 const ED25519_PKCS8_PREFIX: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 /// The suffix that marks a key ID (`kid`) as belonging to an ES256 key.
-const ES256_SUFFIX: &str = "-es256";
+const ES256_KEY_ID_SUFFIX: &str = "-es256";
 
 /// The algorithm that is used to sign access tokens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ pub enum TokenAlgorithm {
 /// period and algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SigningKeyId {
-    pub(super) period: u64,
+    pub(super) period_number: u64,
     pub(super) algorithm: TokenAlgorithm,
 }
 
@@ -66,19 +66,19 @@ impl SigningKeyId {
     /// Parses a `kid` header into the key's ID and the name of the secret that the key is derived from.
     pub(super) fn parse(kid: &str) -> Option<(Self, &str)> {
         let (name, secret_name) = kid.split_once('.').unwrap_or((kid, ""));
-        let (period, algorithm) = match name.strip_suffix(ES256_SUFFIX) {
+        let (period, algorithm) = match name.strip_suffix(ES256_KEY_ID_SUFFIX) {
             Some(period) => (period, TokenAlgorithm::Es256),
             None => (name, TokenAlgorithm::EdDsa),
         };
-        Some((Self { period: period.parse().ok()?, algorithm }, secret_name))
+        Some((Self { period_number: period.parse().ok()?, algorithm }, secret_name))
     }
 
     /// Formats the `kid` header for this key. `secret` is the name of the secret that the key is derived
     /// from.
     pub(super) fn format_kid(self, secret: &str) -> String {
-        let suffix = if self.algorithm == TokenAlgorithm::Es256 { ES256_SUFFIX } else { "" };
+        let suffix = if self.algorithm == TokenAlgorithm::Es256 { ES256_KEY_ID_SUFFIX } else { "" };
         let point = if secret.is_empty() { "" } else { "." };
-        format!("{}{suffix}{point}{secret}", self.period)
+        format!("{}{suffix}{point}{secret}", self.period_number)
     }
 
     /// Derives the private key for signing. Returns `None` only if the crypto library rejects the key, which
@@ -127,13 +127,14 @@ impl SigningKeyId {
     }
 
     fn ed25519_seed(self, secret: &[u8; 32]) -> [u8; 32] {
-        *blake3::keyed_hash(secret, &self.period.to_be_bytes()).as_bytes()
+        *blake3::keyed_hash(secret, &self.period_number.to_be_bytes()).as_bytes()
     }
 
     fn p256_secret_key(self, secret: &[u8; 32]) -> Option<SecretKey> {
         // About one hash in 2^32 is not a valid P-256 scalar, so retry with a counter until one is.
         (0..=u8::MAX).find_map(|attempt| {
-            let hash_input = [&self.period.to_be_bytes()[..], ES256_SUFFIX.as_bytes(), &[attempt]].concat();
+            let hash_input =
+                [&self.period_number.to_be_bytes()[..], ES256_KEY_ID_SUFFIX.as_bytes(), &[attempt]].concat();
             SecretKey::from_slice(blake3::keyed_hash(secret, &hash_input).as_bytes()).ok()
         })
     }

@@ -18,7 +18,7 @@ pub use self::keys::TokenAlgorithm;
 use self::keys::{PublicJwk, SigningKeyId};
 
 /// How long each signing key is used before the next one takes over, in milliseconds (30 days).
-const KEY_PERIOD_MS: u64 = 30 * 24 * 3_600_000;
+const SIGNING_KEY_PERIOD_MS: u64 = 30 * 24 * 3_600_000;
 /// The `typ` header of JWT access tokens (RFC 9068).
 const ACCESS_TOKEN_TYPE: &str = "at+jwt";
 /// The maximum length of an access token, in bytes. Nodes never issue longer tokens, so verification rejects
@@ -68,15 +68,15 @@ pub struct Claims {
 pub struct TokenIssuer {
     /// The secrets from which signing keys are derived, each with its name. The first secret is used for
     /// signing, and all are accepted for verification.
-    secrets: Vec<(String, [u8; 32])>,
+    named_secrets: Vec<(String, [u8; 32])>,
     /// The algorithm that this node signs with. Verification accepts every supported algorithm.
-    algorithm: TokenAlgorithm,
+    signing_algorithm: TokenAlgorithm,
     /// The value of the `iss` claim in this cluster's tokens.
     pub issuer: String,
 }
 
 #[derive(Serialize)]
-struct KeySet {
+struct JsonWebKeySet {
     keys: Vec<PublicJwk>,
 }
 
@@ -84,8 +84,12 @@ impl TokenIssuer {
     /// Creates the token issuer of a cluster. `secrets` lists each secret with its name, starting with the
     /// one to sign with.
     #[must_use]
-    pub fn new(secrets: Vec<(String, [u8; 32])>, cluster_id: &str, algorithm: TokenAlgorithm) -> Self {
-        Self { secrets, algorithm, issuer: format!("sojourn://{cluster_id}") }
+    pub fn new(
+        named_secrets: Vec<(String, [u8; 32])>,
+        cluster_id: &str,
+        signing_algorithm: TokenAlgorithm,
+    ) -> Self {
+        Self { named_secrets, signing_algorithm, issuer: format!("sojourn://{cluster_id}") }
     }
 
     /// Signs `claims`, and returns the encoded JWT.
@@ -93,12 +97,15 @@ impl TokenIssuer {
     /// # Errors
     /// Fails if there is no usable signing key, or if the claims cannot be serialized as JSON.
     pub fn sign(&self, claims: &Claims) -> Result<String, Error> {
-        let (secret_name, secret) = self.secrets.first().ok_or(ErrorKind::InvalidKeyFormat)?;
-        let key_id = SigningKeyId { period: claims.iat * 1_000 / KEY_PERIOD_MS, algorithm: self.algorithm };
+        let (secret_name, secret) = self.named_secrets.first().ok_or(ErrorKind::InvalidKeyFormat)?;
+        let key_id = SigningKeyId {
+            period_number: claims.iat * 1_000 / SIGNING_KEY_PERIOD_MS,
+            algorithm: self.signing_algorithm,
+        };
         let header = Header {
             typ: Some(ACCESS_TOKEN_TYPE.to_owned()),
             kid: Some(key_id.format_kid(secret_name)),
-            ..Header::new(self.algorithm.to_jwt_algorithm())
+            ..Header::new(self.signing_algorithm.to_jwt_algorithm())
         };
         let key = key_id.signing_key(secret).ok_or(ErrorKind::InvalidKeyFormat)?;
         jsonwebtoken::encode(&header, claims, &key)
@@ -114,8 +121,9 @@ impl TokenIssuer {
         let header = jsonwebtoken::decode_header(token).ok()?;
         let kid = header.kid?;
         let (key_id, secret_name) = SigningKeyId::parse(&kid)
-            .filter(|(key_id, _)| accepted_periods(now_ms).contains(&key_id.period))?;
-        let key = key_id.verifying_key(&self.secrets.iter().find(|(known, _)| known == secret_name)?.1)?;
+            .filter(|(key_id, _)| accepted_key_periods(now_ms).contains(&key_id.period_number))?;
+        let key =
+            key_id.verifying_key(&self.named_secrets.iter().find(|(known, _)| known == secret_name)?.1)?;
         // Accept only the algorithm of the identified key, so that the `alg` header cannot select a different
         // one.
         let mut validation = Validation::new(key_id.algorithm.to_jwt_algorithm());
@@ -133,19 +141,22 @@ impl TokenIssuer {
     #[must_use]
     pub fn key_set(&self, now_ms: u64) -> String {
         let key_ids = TokenAlgorithm::ALL.iter().flat_map(|algorithm| {
-            accepted_periods(now_ms).map(|period| SigningKeyId { period, algorithm: *algorithm })
+            accepted_key_periods(now_ms)
+                .map(|period_number| SigningKeyId { period_number, algorithm: *algorithm })
         });
-        let with_secrets = key_ids.flat_map(|key_id| self.secrets.iter().map(move |secret| (key_id, secret)));
-        let set =
-            KeySet { keys: with_secrets.filter_map(|(key_id, secret)| key_id.public_jwk(secret)).collect() };
+        let with_secrets =
+            key_ids.flat_map(|key_id| self.named_secrets.iter().map(move |secret| (key_id, secret)));
+        let set = JsonWebKeySet {
+            keys: with_secrets.filter_map(|(key_id, secret)| key_id.public_jwk(secret)).collect(),
+        };
         serde_json::to_string(&set).unwrap_or_default()
     }
 }
 
 /// Returns the numbers of the 30-day periods whose signing keys are accepted at `now_ms`: the previous, the
 /// current and the next period.
-fn accepted_periods(now_ms: u64) -> std::ops::RangeInclusive<u64> {
-    let now = now_ms / KEY_PERIOD_MS;
+fn accepted_key_periods(now_ms: u64) -> std::ops::RangeInclusive<u64> {
+    let now = now_ms / SIGNING_KEY_PERIOD_MS;
     now.saturating_sub(1)..=now + 1
 }
 
@@ -226,7 +237,7 @@ mod tests {
         let other = tokens.sign(&Claims { sub: "eve".into(), ..claims(&tokens) }).unwrap();
         let other = other.split('.').nth(1).unwrap();
         let header = |json: &str| URL_SAFE_NO_PAD.encode(json);
-        let kid = NOW_MS / KEY_PERIOD_MS;
+        let kid = NOW_MS / SIGNING_KEY_PERIOD_MS;
         for forged in [
             format!("{}.{other}.{}", parts[0], parts[2]),
             format!("{}.{}.", header(r#"{"alg":"none","typ":"at+jwt"}"#), parts[1]),
@@ -272,10 +283,10 @@ mod tests {
             let keys = set["keys"].as_array().unwrap();
             keys.iter().map(|key| key["kid"].as_str().unwrap().to_owned()).collect()
         };
-        let now = NOW_MS / KEY_PERIOD_MS;
+        let now = NOW_MS / SIGNING_KEY_PERIOD_MS;
         for period in now - 1..=now + 1 {
-            assert!(kids(period * KEY_PERIOD_MS).contains(&now.to_string()));
+            assert!(kids(period * SIGNING_KEY_PERIOD_MS).contains(&now.to_string()));
         }
-        assert!(!kids((now + 2) * KEY_PERIOD_MS).contains(&now.to_string()));
+        assert!(!kids((now + 2) * SIGNING_KEY_PERIOD_MS).contains(&now.to_string()));
     }
 }

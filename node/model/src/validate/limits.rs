@@ -22,15 +22,15 @@ pub(crate) fn check_create_timeouts(create: &Create, limits: &SessionLimits) -> 
     )
 }
 
-pub(crate) fn check_changes(changes: &Changes, limits: &SessionLimits) -> Result<(), StepError> {
+pub(crate) fn check_change_sizes(changes: &Changes, limits: &SessionLimits) -> Result<(), StepError> {
     let names = (changes.set_attributes.iter().map(|(name, _)| name))
         .chain(changes.add_counters.iter().map(|(name, _)| name))
         .chain(changes.change_sets.iter().map(|change| &change.name));
     for name in names {
-        check_name(name, limits)?;
+        check_name_length(name, limits)?;
     }
     for (_, value) in &changes.set_attributes {
-        check_value(&value.bytes, limits)?;
+        check_value_size(&value.bytes, limits)?;
     }
     for member in changes.change_sets.iter().flat_map(|change| &change.add) {
         check_limit("member_bytes_max", member.len(), limits.member_bytes_max)?;
@@ -38,23 +38,26 @@ pub(crate) fn check_changes(changes: &Changes, limits: &SessionLimits) -> Result
     Ok(())
 }
 
-pub(crate) fn check_attribute(attribute: AttributeRef<'_>, limits: &SessionLimits) -> Result<(), StepError> {
-    check_name(attribute.name, limits)?;
-    check_value(attribute.bytes, limits)
+pub(crate) fn check_attribute_size(
+    attribute: AttributeRef<'_>,
+    limits: &SessionLimits,
+) -> Result<(), StepError> {
+    check_name_length(attribute.name, limits)?;
+    check_value_size(attribute.bytes, limits)
 }
 
-fn check_name(name: &str, limits: &SessionLimits) -> Result<(), StepError> {
+fn check_name_length(name: &str, limits: &SessionLimits) -> Result<(), StepError> {
     if name.is_empty() {
         return Err(StepError::InvalidArgument { field: "name", detail: "must not be empty".into() });
     }
     check_limit("name_bytes_max", name.len(), limits.name_bytes_max)
 }
 
-fn check_value(value: &[u8], limits: &SessionLimits) -> Result<(), StepError> {
+fn check_value_size(value: &[u8], limits: &SessionLimits) -> Result<(), StepError> {
     check_limit("value_bytes_max", value.len(), limits.value_bytes_max)
 }
 
-pub(crate) fn check_auth(auth: &AuthBlock, limits: &SessionLimits) -> Result<(), StepError> {
+pub(crate) fn check_login_size(auth: &AuthBlock, limits: &SessionLimits) -> Result<(), StepError> {
     let method_and_role_bytes = auth.methods.iter().chain(&auth.roles).map(|text| text.len()).sum::<usize>();
     check_limit(
         "auth_bytes_max",
@@ -78,7 +81,7 @@ pub(crate) fn check_entry_counts(
     check_limit("counters_max", body.counters.len() + unread.counters, limits.counters_max)?;
     check_limit("sets_max", body.sets.len() + unread.sets, limits.sets_max)?;
     let members =
-        body.sets.values().map(Members::len).max().unwrap_or_default() + unread.members_of_partial_set;
+        body.sets.values().map(Members::len).max().unwrap_or_default() + unread.partially_decoded_set_members;
     check_limit("set_members_max", members.max(unread.set_members), limits.set_members_max)
 }
 

@@ -25,7 +25,7 @@ pub enum InvalidStateError {
 
 /// The range of write IDs that this node has assigned in one partition since it started.
 #[derive(Debug, Clone, Copy)]
-pub struct LocalWrites {
+pub struct LocalWriteRange {
     /// This node's replica ID and current incarnation (restart number).
     pub origin: Origin,
     /// The sequence number of this node's latest write in the partition.
@@ -37,9 +37,9 @@ pub struct LocalWrites {
 pub fn validate_fragment(
     fragment: &Session,
     entry_dot: Dot,
-    local_writes: LocalWrites,
+    local_writes: LocalWriteRange,
 ) -> Result<(), InvalidStateError> {
-    validate_state(fragment, local_writes)?;
+    check_no_forged_local_writes(fragment, local_writes)?;
     let is_later_write = |dot: Dot| dot.origin == entry_dot.origin && dot.seq > entry_dot.seq;
     if has_matching_dot(fragment, is_later_write) {
         return Err(InvalidStateError::RefersToLaterWrite);
@@ -60,7 +60,10 @@ pub fn validate_fragment(
 }
 
 /// Checks that a state does not refer to local writes that this node never made.
-pub fn validate_state(state: &Session, local_writes: LocalWrites) -> Result<(), InvalidStateError> {
+pub fn check_no_forged_local_writes(
+    state: &Session,
+    local_writes: LocalWriteRange,
+) -> Result<(), InvalidStateError> {
     let is_forged = |dot: Dot| dot.origin == local_writes.origin && dot.seq > local_writes.last_seq;
     if has_matching_dot(state, is_forged) { Err(InvalidStateError::ForgedLocalWrite) } else { Ok(()) }
 }
@@ -81,7 +84,7 @@ pub fn newest_hlc(session: &Session) -> u64 {
         let cut = write.value.as_ref().and_then(|rotation| rotation.cut);
         [write.hlc, cut.map_or(0, |cut| cut.hlc)]
     });
-    let replays = body.replays.marks().iter().map(|mark| mark.hlc);
+    let replays = body.replays.attempts().iter().map(|mark| mark.hlc);
     attributes
         .chain(logins)
         .chain(idle_timeouts)
@@ -109,7 +112,7 @@ fn has_matching_dot(session: &Session, predicate: impl Fn(Dot) -> bool) -> bool 
             .iter()
             .any(|write| predicate(write.dot) || any_in_vector(&write.seen))
         || body.ids.writes().iter().any(|write| predicate(write.dot) || any_in_vector(&write.seen))
-        || body.replays.marks().iter().any(|mark| predicate(mark.dot))
+        || body.replays.attempts().iter().any(|mark| predicate(mark.dot))
         || body.auth.writes().iter().any(|write| predicate(write.dot) || any_in_vector(&write.seen))
         || members.any(|presence| any_in_vector(&presence.addition_vectors().0))
 }

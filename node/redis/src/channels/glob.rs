@@ -4,7 +4,7 @@
 
 /// The maximum work that one command may spend on glob matching, in steps of about one byte comparison each.
 /// This many steps take a few tens of milliseconds.
-pub(crate) const GLOB_STEPS_MAX: usize = 16 << 20;
+pub(crate) const GLOB_MATCH_STEPS_MAX: usize = 16 << 20;
 
 /// Returns whether `name` matches the glob `pattern`. Each byte comparison decrements `steps_left`, and the
 /// result is `None` if it reaches zero. In the worst case, the number of steps is the product of the two
@@ -31,7 +31,7 @@ pub(crate) fn glob_matches(pattern: &[u8], name: &[u8], steps_left: &mut usize) 
             pattern_index += 1;
             continue;
         }
-        match (match_element(&pattern[pattern_index..], name[name_index]), star) {
+        match (match_first_element(&pattern[pattern_index..], name[name_index]), star) {
             (Some(length), _) => (pattern_index, name_index) = (pattern_index + length, name_index + 1),
             (None, Some((star_index, matched_until))) => {
                 // Backtrack: let the last `*` match one more byte. Earlier stars never need to be retried,
@@ -48,7 +48,7 @@ pub(crate) fn glob_matches(pattern: &[u8], name: &[u8], steps_left: &mut usize) 
 
 /// Matches `byte` against the first element of `pattern`, which is a literal, an escape, `?` or a character
 /// class. On a match, returns the element's length in bytes.
-fn match_element(pattern: &[u8], byte: u8) -> Option<usize> {
+fn match_first_element(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,
         [b'?', ..] => Some(1),

@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use sojourn_replication::{Broadcast, Replication};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128_with_seed};
 
-pub(super) use self::glob::{GLOB_STEPS_MAX, glob_matches};
-use self::subscriptions::Subscriptions;
+pub(super) use self::glob::{GLOB_MATCH_STEPS_MAX, glob_matches};
+use self::subscriptions::SubscriptionTable;
 pub(super) use self::subscriptions::{Subscriber, SubscriptionKind};
 use super::error::{CommandResult, error};
 use super::protocol::Reply;
@@ -26,7 +26,7 @@ use super::protocol::Reply;
 /// The maximum length of a channel name or pattern, in bytes.
 pub(super) const CHANNEL_NAME_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of channels and patterns that one client can subscribe to.
-const SUBSCRIPTIONS_MAX: usize = 1_024;
+const SUBSCRIPTIONS_PER_CLIENT_MAX: usize = 1_024;
 
 /// The name of the keyspace event for an expired key.
 pub(super) const EXPIRED_EVENT: &str = "expired";
@@ -35,31 +35,31 @@ pub(super) const EXPIRED_EVENT: &str = "expired";
 /// subscribers, in timer ticks of 100 ms.
 const REMOTE_SUBSCRIBER_TTL_TICKS: u32 = 100;
 /// How often this node announces to the other nodes that it has subscribers, in timer ticks of 100 ms.
-const ANNOUNCE_INTERVAL_TICKS: u32 = 20;
+const SUBSCRIBER_ANNOUNCEMENT_INTERVAL_TICKS: u32 = 20;
 /// How long repeats of an `expired` notification are dropped, in timer ticks of 100 ms. Repeats occur because
 /// several nodes may report the same expiry. If a key really expires twice within this window, its second
 /// notification is lost.
-const EXPIRY_DEDUP_TICKS: u32 = 9;
+const EXPIRED_EVENT_DEDUP_WINDOW_TICKS: u32 = 9;
 
 #[derive(Clone)]
-pub(super) struct Message {
+pub(super) struct PubSubMessage {
     pub(super) namespace: String,
     pub(super) channel: Bytes,
     pub(super) payload: Bytes,
 }
 
-impl Message {
+impl PubSubMessage {
     pub(super) fn size_bytes(&self) -> usize {
         self.channel.len() + self.payload.len()
     }
 
-    pub(super) fn is_within_limits(&self) -> bool {
-        self.channel.len() <= CHANNEL_NAME_BYTES_MAX && self.size_bytes() <= Broadcast::BYTES_MAX
+    pub(super) fn is_within_size_limits(&self) -> bool {
+        self.channel.len() <= CHANNEL_NAME_BYTES_MAX && self.size_bytes() <= Broadcast::MESSAGE_BYTES_MAX
     }
 }
 
 /// Parses the database number from a `__keyevent@N__` or `__keyspace@N__` channel name.
-pub(super) fn key_event_database(channel: &[u8]) -> Option<usize> {
+pub(super) fn parse_event_channel_database(channel: &[u8]) -> Option<usize> {
     let rest = channel.strip_prefix(b"__keyevent@").or_else(|| channel.strip_prefix(b"__keyspace@"))?;
     str::from_utf8(rest.split(|byte| *byte == b'_').next()?).ok()?.parse().ok()
 }
@@ -67,22 +67,22 @@ pub(super) fn key_event_database(channel: &[u8]) -> Option<usize> {
 /// The node's pub/sub broker. It delivers messages to local subscribers, and broadcasts them to other nodes.
 #[derive(Default)]
 pub(super) struct PubSubBroker {
-    subscriptions: Mutex<Subscriptions>,
+    subscriptions: Mutex<SubscriptionTable>,
     /// Whether any client of this node has a subscription. The flag is kept outside the `subscriptions` mutex
     /// so that key writes, which all check it, do not need to take that lock.
     has_local_subscribers: AtomicBool,
     /// The remaining time for which this node assumes that some other node has subscribers, in timer ticks of
     /// 100 ms. Each announcement from another node restarts the countdown.
-    remote_subscriber_ticks_left: AtomicU32,
-    tick_count: AtomicU32,
-    recent_expiries: Mutex<RecentExpiries>,
+    remote_subscriber_ttl_ticks: AtomicU32,
+    timer_tick_count: AtomicU32,
+    recent_expired_events: Mutex<RecentExpiredEvents>,
     /// Sends broadcasts to the other nodes. `None` in unit tests, which have no other nodes.
     replication: Option<Arc<Replication>>,
 }
 
 /// The hashes of recently delivered `expired` events, for deduplication.
 #[derive(Default)]
-struct RecentExpiries {
+struct RecentExpiredEvents {
     /// The delivery time and the hash of each `expired` notification, oldest first. The time is a value of
     /// the broker's tick counter, which advances every 100 ms.
     events_by_age: VecDeque<(u32, u128)>,
@@ -98,17 +98,18 @@ impl PubSubBroker {
     /// need to be generated.
     pub(super) fn has_no_subscribers(&self) -> bool {
         !self.has_local_subscribers.load(Ordering::Relaxed)
-            && self.remote_subscriber_ticks_left.load(Ordering::Relaxed) == 0
+            && self.remote_subscriber_ttl_ticks.load(Ordering::Relaxed) == 0
     }
 
     /// Advances the broker's timers, and periodically announces to the other nodes that this node has
     /// subscribers. The server calls this ten times per second.
-    pub(super) fn tick(&self) {
+    pub(super) fn advance_timers(&self) {
         let decrement = |ticks: u32| ticks.checked_sub(1);
         let _ =
-            self.remote_subscriber_ticks_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement);
-        let ticks = self.tick_count.fetch_add(1, Ordering::Relaxed);
-        if ticks.is_multiple_of(ANNOUNCE_INTERVAL_TICKS) && self.has_local_subscribers.load(Ordering::Relaxed)
+            self.remote_subscriber_ttl_ticks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement);
+        let ticks = self.timer_tick_count.fetch_add(1, Ordering::Relaxed);
+        if ticks.is_multiple_of(SUBSCRIBER_ANNOUNCEMENT_INTERVAL_TICKS)
+            && self.has_local_subscribers.load(Ordering::Relaxed)
         {
             self.broadcast_to_peers(Broadcast::Listening);
         }
@@ -118,27 +119,29 @@ impl PubSubBroker {
     /// node has subscribers. `namespaces` lists the namespace of each database.
     pub(super) fn handle_broadcast(&self, broadcast: Broadcast, namespaces: &[String]) {
         let Broadcast::Message { mut namespace, channel, message: payload } = broadcast else {
-            return self.remote_subscriber_ticks_left.store(REMOTE_SUBSCRIBER_TTL_TICKS, Ordering::Relaxed);
+            return self.remote_subscriber_ttl_ticks.store(REMOTE_SUBSCRIBER_TTL_TICKS, Ordering::Relaxed);
         };
         // Nodes of earlier releases send no namespace.
         if namespace.is_empty() {
-            namespace =
-                namespaces.get(key_event_database(&channel).unwrap_or(0)).cloned().unwrap_or_default();
+            namespace = namespaces
+                .get(parse_event_channel_database(&channel).unwrap_or(0))
+                .cloned()
+                .unwrap_or_default();
         }
-        let message = Message { namespace, channel, payload };
+        let message = PubSubMessage { namespace, channel, payload };
         if self.should_deliver(&message) {
-            self.subscriptions.lock().deliver(&message);
+            self.subscriptions.lock().deliver_message(&message);
         }
     }
 
     /// Publishes a message to the subscribers on all nodes. Returns the number of receivers on this node.
-    pub(super) fn publish(&self, message: Message) -> usize {
+    pub(super) fn publish(&self, message: PubSubMessage) -> usize {
         if !self.should_deliver(&message) {
             return 0;
         }
-        let received = self.subscriptions.lock().deliver(&message);
-        if self.remote_subscriber_ticks_left.load(Ordering::Relaxed) > 0 {
-            let Message { namespace, channel, payload } = message;
+        let received = self.subscriptions.lock().deliver_message(&message);
+        if self.remote_subscriber_ttl_ticks.load(Ordering::Relaxed) > 0 {
+            let PubSubMessage { namespace, channel, payload } = message;
             self.broadcast_to_peers(Broadcast::Message { namespace, channel, message: payload });
         }
         received
@@ -153,17 +156,17 @@ impl PubSubBroker {
     /// Returns whether to deliver a message, which is `false` only for a duplicate of a recent `expired`
     /// notification. Remembers each new `expired` notification. Duplicates occur because every node that has
     /// set a key's TTL reports its expiry.
-    fn should_deliver(&self, Message { namespace, channel, payload }: &Message) -> bool {
+    fn should_deliver(&self, PubSubMessage { namespace, channel, payload }: &PubSubMessage) -> bool {
         let is_expiry = channel.starts_with(b"__keyevent@") && channel.ends_with(b":expired")
             || channel.starts_with(b"__keyspace@") && payload == EXPIRED_EVENT;
         if !is_expiry {
             return true;
         }
         let event = xxh3_128_with_seed(payload, xxh3_64_with_seed(channel, xxh3_64(namespace.as_bytes())));
-        let current_tick = self.tick_count.load(Ordering::Relaxed);
-        let mut expired = self.recent_expiries.lock();
+        let current_tick = self.timer_tick_count.load(Ordering::Relaxed);
+        let mut expired = self.recent_expired_events.lock();
         while let Some(&(recorded_tick, old_event)) = expired.events_by_age.front()
-            && current_tick.wrapping_sub(recorded_tick) > EXPIRY_DEDUP_TICKS
+            && current_tick.wrapping_sub(recorded_tick) > EXPIRED_EVENT_DEDUP_WINDOW_TICKS
         {
             expired.events_by_age.pop_front();
             expired.event_hashes.remove(&old_event);
@@ -176,7 +179,7 @@ impl PubSubBroker {
     }
 
     /// Returns the number of subscriptions on this node that would receive `message`.
-    pub(super) fn count_receivers(&self, message: &Message) -> usize {
+    pub(super) fn count_receivers(&self, message: &PubSubMessage) -> usize {
         self.subscriptions.lock().count_receivers(message)
     }
 
@@ -201,14 +204,16 @@ impl PubSubBroker {
         kind: SubscriptionKind,
         name: &Bytes,
     ) -> CommandResult {
-        if name.len() > CHANNEL_NAME_BYTES_MAX || subscription_count(subscriber) >= SUBSCRIPTIONS_MAX {
+        if name.len() > CHANNEL_NAME_BYTES_MAX
+            || subscription_count(subscriber) >= SUBSCRIPTIONS_PER_CLIENT_MAX
+        {
             return error(format!(
-                "ERR a client may subscribe to at most {SUBSCRIPTIONS_MAX} channels, and a channel name may \
+                "ERR a client may subscribe to at most {SUBSCRIPTIONS_PER_CLIENT_MAX} channels, and a channel name may \
                  have at most {CHANNEL_NAME_BYTES_MAX} bytes"
             ));
         }
         self.update_subscriptions(|subscriptions| {
-            subscriptions.add(subscriber.get_or_insert_with(create), kind, name)
+            subscriptions.add_subscription(subscriber.get_or_insert_with(create), kind, name)
         });
         // Announce the subscriber immediately. Other nodes broadcast their messages only after an
         // announcement.
@@ -239,7 +244,9 @@ impl PubSubBroker {
         let mut replies = Vec::new();
         for name in names {
             if let Some(subscriber) = subscriber {
-                self.update_subscriptions(|subscriptions| subscriptions.remove(subscriber, kind, name));
+                self.update_subscriptions(|subscriptions| {
+                    subscriptions.remove_subscription(subscriber, kind, name)
+                });
             }
             replies.push(subscription_reply(action, Some(name), subscription_count(subscriber)));
         }
@@ -258,7 +265,7 @@ impl PubSubBroker {
         }
     }
 
-    fn update_subscriptions(&self, change: impl FnOnce(&mut Subscriptions)) {
+    fn update_subscriptions(&self, change: impl FnOnce(&mut SubscriptionTable)) {
         let mut subscriptions = self.subscriptions.lock();
         change(&mut subscriptions);
         self.has_local_subscribers.store(!subscriptions.is_empty(), Ordering::Relaxed);
@@ -270,6 +277,6 @@ fn subscription_count(subscriber: &Option<Subscriber>) -> usize {
 }
 
 fn subscription_reply(action: &'static str, name: Option<&Bytes>, count: usize) -> Reply {
-    let name = name.map_or(Reply::Nil, |name| Reply::Bulk(name.clone()));
+    let name = name.map_or(Reply::Nil, |name| Reply::BulkString(name.clone()));
     Reply::Push(vec![Reply::bulk(action), name, Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))])
 }

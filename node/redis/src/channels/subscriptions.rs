@@ -9,18 +9,18 @@ use sojourn_base::transport::{BufferAccount, BufferCharge};
 use sojourn_service::access::{Caller, Role};
 use tokio::sync::mpsc;
 
-use super::{GLOB_STEPS_MAX, Message, glob_matches};
+use super::{GLOB_MATCH_STEPS_MAX, PubSubMessage, glob_matches};
 use crate::protocol::Reply;
 
 /// The maximum number of queued messages per subscriber. As in Redis, a subscriber that falls further behind
 /// is disconnected.
-const QUEUED_MESSAGES_MAX: usize = 1_024;
+const QUEUED_MESSAGES_PER_SUBSCRIBER_MAX: usize = 1_024;
 /// The maximum work for matching one subscriber's patterns against one message, in steps of about one byte
 /// comparison each. A subscriber that needs more is disconnected, because matching delays the publisher.
-const SUBSCRIBER_STEPS_MAX: usize = 1 << 20;
+const GLOB_STEPS_PER_SUBSCRIBER_MAX: usize = 1 << 20;
 /// The reduced limit on glob matching work per subscriber. It applies to the remaining subscribers once the
 /// earlier subscribers have spent [`GLOB_MATCH_STEPS_MAX`] steps on the same message.
-const SUBSCRIBER_STEPS_MIN: usize = 1 << 12;
+const REDUCED_GLOB_STEPS_PER_SUBSCRIBER_MAX: usize = 1 << 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SubscriptionKind {
@@ -35,7 +35,7 @@ pub(crate) struct Subscriber {
     mailbox: Arc<Mailbox>,
     message_rx: mpsc::Receiver<(Reply, BufferCharge)>,
     pub(super) subscriptions: BTreeSet<(SubscriptionKind, Bytes)>,
-    names_charge: BufferCharge,
+    channel_names_memory_charge: BufferCharge,
 }
 
 /// The sending end of a subscriber's message queue, which publishers use.
@@ -48,15 +48,15 @@ struct Mailbox {
 
 impl Subscriber {
     pub(crate) fn new(connection_id: i64, caller: Caller, buffer_account: BufferAccount) -> Self {
-        let (sender, message_rx) = mpsc::channel(QUEUED_MESSAGES_MAX);
-        let names_charge = buffer_account.charge(0);
+        let (sender, message_rx) = mpsc::channel(QUEUED_MESSAGES_PER_SUBSCRIBER_MAX);
+        let channel_names_memory_charge = buffer_account.charge(0);
         let mailbox = Arc::new(Mailbox {
             connection_id,
             caller: Mutex::new(caller),
             buffer_account,
             message_tx: sender,
         });
-        Self { mailbox, message_rx, subscriptions: BTreeSet::new(), names_charge }
+        Self { mailbox, message_rx, subscriptions: BTreeSet::new(), channel_names_memory_charge }
     }
 
     /// Sets the user whose permissions decide which messages the subscriber receives. Called when a
@@ -75,14 +75,14 @@ impl Mailbox {
     ///
     /// Messages can contain session IDs, which are credentials. Authorization is therefore checked for each
     /// message, so that revoking a user's access also affects existing subscriptions.
-    fn may_receive(&self, namespace: &str) -> bool {
+    fn may_receive_from(&self, namespace: &str) -> bool {
         !self.buffer_account.eviction_token().is_cancelled()
             && self.caller.lock().has_role(Role::App, namespace)
     }
 
     /// Queues a message, or disconnects the subscriber if its queue is full. Returns whether the subscriber
     /// is still connected.
-    fn send(&self, message: Reply) -> bool {
+    fn enqueue_message(&self, message: Reply) -> bool {
         let charge = self.buffer_account.charge(message.memory_bytes());
         if self.message_tx.try_send((message, charge)).is_err() {
             self.disconnect();
@@ -96,26 +96,37 @@ impl Mailbox {
 }
 
 #[derive(Default)]
-pub(super) struct Subscriptions {
-    by_channel: HashMap<Bytes, BTreeMap<i64, Arc<Mailbox>>>,
+pub(super) struct SubscriptionTable {
+    mailboxes_by_channel: HashMap<Bytes, BTreeMap<i64, Arc<Mailbox>>>,
     /// The mailbox and the patterns of each pattern subscriber, by connection ID.
     patterns_by_connection: BTreeMap<i64, (Arc<Mailbox>, BTreeSet<Bytes>)>,
 }
 
-impl Subscriptions {
+impl SubscriptionTable {
     pub(super) fn is_empty(&self) -> bool {
-        self.by_channel.is_empty() && self.patterns_by_connection.is_empty()
+        self.mailboxes_by_channel.is_empty() && self.patterns_by_connection.is_empty()
     }
 
-    pub(super) fn add(&mut self, subscriber: &mut Subscriber, kind: SubscriptionKind, name: &Bytes) {
+    pub(super) fn add_subscription(
+        &mut self,
+        subscriber: &mut Subscriber,
+        kind: SubscriptionKind,
+        name: &Bytes,
+    ) {
         if !subscriber.subscriptions.insert((kind, name.clone())) {
             return;
         }
-        subscriber.names_charge.resize(subscriber.names_charge.bytes() + name.len());
+        subscriber
+            .channel_names_memory_charge
+            .resize(subscriber.channel_names_memory_charge.bytes() + name.len());
         let mailbox = subscriber.mailbox.clone();
         match kind {
             SubscriptionKind::Channel => {
-                _ = self.by_channel.entry(name.clone()).or_default().insert(mailbox.connection_id, mailbox)
+                _ = self
+                    .mailboxes_by_channel
+                    .entry(name.clone())
+                    .or_default()
+                    .insert(mailbox.connection_id, mailbox)
             }
             SubscriptionKind::Pattern => {
                 _ = self
@@ -128,18 +139,25 @@ impl Subscriptions {
         }
     }
 
-    pub(super) fn remove(&mut self, subscriber: &mut Subscriber, kind: SubscriptionKind, name: &Bytes) {
+    pub(super) fn remove_subscription(
+        &mut self,
+        subscriber: &mut Subscriber,
+        kind: SubscriptionKind,
+        name: &Bytes,
+    ) {
         if !subscriber.subscriptions.remove(&(kind, name.clone())) {
             return;
         }
-        subscriber.names_charge.resize(subscriber.names_charge.bytes() - name.len());
+        subscriber
+            .channel_names_memory_charge
+            .resize(subscriber.channel_names_memory_charge.bytes() - name.len());
         let id = subscriber.mailbox.connection_id;
         if kind == SubscriptionKind::Channel
-            && let Some(mailboxes) = self.by_channel.get_mut(name)
+            && let Some(mailboxes) = self.mailboxes_by_channel.get_mut(name)
             && mailboxes.remove(&id).is_some()
             && mailboxes.is_empty()
         {
-            self.by_channel.remove(name);
+            self.mailboxes_by_channel.remove(name);
         }
         if kind == SubscriptionKind::Pattern
             && let Some((_, patterns)) = self.patterns_by_connection.get_mut(&id)
@@ -151,18 +169,23 @@ impl Subscriptions {
     }
 
     /// Delivers a message to all matching subscriptions, and returns the number of successful deliveries.
-    pub(super) fn deliver(&self, message: &Message) -> usize {
+    pub(super) fn deliver_message(&self, message: &PubSubMessage) -> usize {
         let send = |(mailbox, pattern): &(&Mailbox, Option<&Bytes>)| {
             let mut parts = vec![Reply::bulk(if pattern.is_some() { "pmessage" } else { "message" })];
             parts.extend(
-                pattern.iter().copied().chain([&message.channel, &message.payload]).cloned().map(Reply::Bulk),
+                pattern
+                    .iter()
+                    .copied()
+                    .chain([&message.channel, &message.payload])
+                    .cloned()
+                    .map(Reply::BulkString),
             );
-            mailbox.send(Reply::Push(parts))
+            mailbox.enqueue_message(Reply::Push(parts))
         };
         self.find_receivers(message).into_iter().filter(send).count()
     }
 
-    pub(super) fn count_receivers(&self, message: &Message) -> usize {
+    pub(super) fn count_receivers(&self, message: &PubSubMessage) -> usize {
         self.find_receivers(message).len()
     }
 
@@ -182,27 +205,30 @@ impl Subscriptions {
         namespace: &'a str,
         channel: &Bytes,
     ) -> impl Iterator<Item = &'a Mailbox> {
-        let mailboxes = self.by_channel.get(channel).into_iter().flat_map(BTreeMap::values);
-        mailboxes.map(Arc::as_ref).filter(move |mailbox| mailbox.may_receive(namespace))
+        let mailboxes = self.mailboxes_by_channel.get(channel).into_iter().flat_map(BTreeMap::values);
+        mailboxes.map(Arc::as_ref).filter(move |mailbox| mailbox.may_receive_from(namespace))
     }
 
     fn pattern_subscribers<'a>(
         &'a self,
         namespace: &'a str,
     ) -> impl Iterator<Item = &'a (Arc<Mailbox>, BTreeSet<Bytes>)> {
-        self.patterns_by_connection.values().filter(move |(mailbox, _)| mailbox.may_receive(namespace))
+        self.patterns_by_connection.values().filter(move |(mailbox, _)| mailbox.may_receive_from(namespace))
     }
 
     /// Returns the mailbox of each subscription that matches `message`, together with the matching pattern
     /// for a pattern subscription. Disconnects any subscriber whose patterns take too long to match.
-    fn find_receivers<'a>(&'a self, message: &'a Message) -> Vec<(&'a Mailbox, Option<&'a Bytes>)> {
-        let Message { namespace, channel, .. } = message;
+    fn find_receivers<'a>(&'a self, message: &'a PubSubMessage) -> Vec<(&'a Mailbox, Option<&'a Bytes>)> {
+        let PubSubMessage { namespace, channel, .. } = message;
         let mut receivers: Vec<_> =
             self.channel_subscribers(namespace, channel).map(|mailbox| (mailbox, None)).collect();
         let mut steps_spent = 0;
         for (mailbox, patterns) in self.pattern_subscribers(namespace) {
-            let steps =
-                if steps_spent < GLOB_STEPS_MAX { SUBSCRIBER_STEPS_MAX } else { SUBSCRIBER_STEPS_MIN };
+            let steps = if steps_spent < GLOB_MATCH_STEPS_MAX {
+                GLOB_STEPS_PER_SUBSCRIBER_MAX
+            } else {
+                REDUCED_GLOB_STEPS_PER_SUBSCRIBER_MAX
+            };
             let mut steps_left = steps;
             for pattern in patterns {
                 match glob_matches(pattern, channel, &mut steps_left) {

@@ -1,13 +1,13 @@
 use sojourn_base::env::Environment;
-use sojourn_base::transport::{BufferAccount, ClientBuffers};
-use sojourn_service::access::{Access, Grants};
+use sojourn_base::transport::{BufferAccount, ClientBufferBudget};
+use sojourn_service::access::{AccessControl, Grants};
 
 use super::*;
 
 const GRANTS: &str = "[[grant]]\nclient = 'app'\nnamespaces = ['redis']\nroles = ['app']";
 
-fn message(channel: &str, payload: &str) -> Message {
-    Message {
+fn message(channel: &str, payload: &str) -> PubSubMessage {
+    PubSubMessage {
         namespace: "redis".into(),
         channel: channel.to_owned().into(),
         payload: payload.to_owned().into(),
@@ -19,11 +19,11 @@ fn subscribe(
     id: i64,
     subscriptions: &[(SubscriptionKind, &str)],
 ) -> (Option<Subscriber>, BufferAccount) {
-    let access = Access::new(Some(Grants::parse(GRANTS).unwrap()), None, Environment::real().clock);
-    let account = ClientBuffers::new(1 << 20).open_account(0);
+    let access = AccessControl::new(Some(Grants::parse(GRANTS).unwrap()), None, Environment::real().clock);
+    let account = ClientBufferBudget::new(1 << 20).open_account(0);
     let mut subscriber = None;
     for (kind, name) in subscriptions {
-        let create = || Subscriber::new(id, access.client("app"), account.clone());
+        let create = || Subscriber::new(id, access.caller_for_client("app"), account.clone());
         channels.subscribe(&mut subscriber, create, *kind, &(*name).to_owned().into()).unwrap();
     }
     (subscriber, account)
@@ -42,7 +42,10 @@ fn delivers_message_to_matching_subscribers_with_grant() {
     let channels = PubSubBroker::default();
     let (mut channel_subscriber, _) = subscribe(&channels, 1, &[(SubscriptionKind::Channel, "news"); 2]);
     let (mut pattern_subscriber, _) = subscribe(&channels, 2, &[(SubscriptionKind::Pattern, "n*")]);
-    assert_eq!(channels.publish(Message { namespace: "redis.1".into(), ..message("news", "secret") }), 0);
+    assert_eq!(
+        channels.publish(PubSubMessage { namespace: "redis.1".into(), ..message("news", "secret") }),
+        0
+    );
     assert_eq!(channels.publish(message("news", "hi")), 2);
     assert_eq!(channels.publish(message("old", "hi")), 0);
     assert_eq!(try_next_message(&mut channel_subscriber), push_reply(&["message", "news", "hi"]));
@@ -69,13 +72,13 @@ fn deduplicates_expired_events_only_within_window() {
     hear("__keyevent@0__:expired");
     hear("__keyevent@1__:expired");
     assert_eq!(channels.publish(expired), 0);
-    (0..=EXPIRY_DEDUP_TICKS).for_each(|_| channels.tick());
+    (0..=EXPIRED_EVENT_DEDUP_WINDOW_TICKS).for_each(|_| channels.advance_timers());
     hear("__keyevent@0__:expired");
     assert_eq!(std::iter::from_fn(|| try_next_message(&mut subscriber)).count(), 2);
     channels.remove_subscriber(subscriber);
     channels.handle_broadcast(Broadcast::Listening, &[]);
     assert!(!channels.has_no_subscribers(), "another node is to be told");
-    (0..REMOTE_SUBSCRIBER_TTL_TICKS).for_each(|_| channels.tick());
+    (0..REMOTE_SUBSCRIBER_TTL_TICKS).for_each(|_| channels.advance_timers());
     assert!(channels.has_no_subscribers());
 }
 

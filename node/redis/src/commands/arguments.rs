@@ -8,11 +8,11 @@ use crate::error::{CommandResult, NOT_AN_INTEGER_ERROR, SYNTAX_ERROR, error};
 use crate::protocol::Reply;
 
 /// The maximum number of bytes of client input that an error message quotes.
-const QUOTED_BYTES_MAX: usize = 64;
+const QUOTED_INPUT_BYTES_MAX: usize = 64;
 
 /// Converts a subcommand or option name to uppercase for case-insensitive matching. Truncates long input.
 pub(super) fn uppercase_keyword(part: &[u8]) -> Cow<'_, str> {
-    let mut name = String::from_utf8_lossy(&part[..part.len().min(QUOTED_BYTES_MAX)]);
+    let mut name = String::from_utf8_lossy(&part[..part.len().min(QUOTED_INPUT_BYTES_MAX)]);
     if name.bytes().any(|byte| byte.is_ascii_lowercase()) {
         name.to_mut().make_ascii_uppercase();
     }
@@ -21,10 +21,10 @@ pub(super) fn uppercase_keyword(part: &[u8]) -> Cow<'_, str> {
 
 /// Truncates and escapes a command or option name, so that an error message can quote it.
 pub(super) fn escape_for_error(part: &[u8]) -> String {
-    part[..part.len().min(QUOTED_BYTES_MAX)].escape_ascii().to_string()
+    part[..part.len().min(QUOTED_INPUT_BYTES_MAX)].escape_ascii().to_string()
 }
 
-pub(super) fn count_reply(items: usize) -> Reply {
+pub(super) fn count_to_reply(items: usize) -> Reply {
     Reply::Integer(i64::try_from(items).unwrap_or(i64::MAX))
 }
 
@@ -59,7 +59,7 @@ impl ExpiryFormat {
 
     /// Parses an expiry argument of `SET` or a similar command, which must be positive. Returns milliseconds
     /// since the Unix epoch.
-    pub(super) fn parse_positive(self, part: &[u8], now_ms: u64, command: &str) -> CommandResult<u64> {
+    pub(super) fn parse_positive_expiry(self, part: &[u8], now_ms: u64, command: &str) -> CommandResult<u64> {
         match parse_integer(part)? {
             time @ 1.. => Ok(self.to_unix_ms(time, now_ms, command)?.unsigned_abs()),
             _ => invalid_expiry_error(command),
@@ -73,16 +73,16 @@ fn invalid_expiry_error<T>(command: &str) -> CommandResult<T> {
 
 /// The parsed options of a `SET` or `GETEX` command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct SetOptions<'a> {
+pub(super) struct SetCommandOptions<'a> {
     /// `Some(true)` for `XX` (the key must exist), and `Some(false)` for `NX` (the key must not exist).
     pub(super) must_exist: Option<bool>,
     pub(super) returns_old_value: bool,
     /// Whether the command has the `KEEPTTL` option (for `SET`) or the `PERSIST` option (for `GETEX`).
-    pub(super) has_ttl_flag: bool,
-    pub(super) expiry: Option<(ExpiryFormat, &'a [u8])>,
+    pub(super) has_keepttl_or_persist: bool,
+    pub(super) expiry_argument: Option<(ExpiryFormat, &'a [u8])>,
 }
 
-impl<'a> SetOptions<'a> {
+impl<'a> SetCommandOptions<'a> {
     pub(super) fn parse(parts: &[&'a [u8]], is_set_command: bool) -> CommandResult<Self> {
         const EXPIRY_OPTIONS: [(&str, ExpiryFormat); 4] = [
             ("EX", ExpiryFormat::RelativeSeconds),
@@ -94,11 +94,11 @@ impl<'a> SetOptions<'a> {
         let mut parts = parts.iter();
         while let Some(part) = parts.next() {
             let is_option = |name: &str| part.eq_ignore_ascii_case(name.as_bytes());
-            if let Some((_, form)) = EXPIRY_OPTIONS.into_iter().find(|(name, _)| is_option(name)) {
-                let is_allowed =
-                    !options.has_ttl_flag && options.expiry.is_none_or(|(earlier, _)| earlier == form);
+            if let Some((_, expiry_format)) = EXPIRY_OPTIONS.into_iter().find(|(name, _)| is_option(name)) {
+                let is_allowed = !options.has_keepttl_or_persist
+                    && options.expiry_argument.is_none_or(|(earlier, _)| earlier == expiry_format);
                 let Some(time) = parts.next().filter(|_| is_allowed) else { return error(SYNTAX_ERROR) };
-                options.expiry = Some((form, time));
+                options.expiry_argument = Some((expiry_format, time));
             } else if is_set_command && is_option("NX") && options.must_exist != Some(true) {
                 options.must_exist = Some(false);
             } else if is_set_command && is_option("XX") && options.must_exist != Some(false) {
@@ -106,9 +106,9 @@ impl<'a> SetOptions<'a> {
             } else if is_set_command && is_option("GET") {
                 options.returns_old_value = true;
             } else if is_option(if is_set_command { "KEEPTTL" } else { "PERSIST" })
-                && options.expiry.is_none()
+                && options.expiry_argument.is_none()
             {
-                options.has_ttl_flag = true;
+                options.has_keepttl_or_persist = true;
             } else {
                 return error(SYNTAX_ERROR);
             }
@@ -119,6 +119,8 @@ impl<'a> SetOptions<'a> {
     /// Returns the requested expiry time in milliseconds since the Unix epoch, or `None` if there is no
     /// expiry option.
     pub(super) fn expiry_ms(&self, now_ms: u64, command: &str) -> CommandResult<Option<u64>> {
-        self.expiry.map(|(form, time)| form.parse_positive(time, now_ms, command)).transpose()
+        self.expiry_argument
+            .map(|(expiry_format, time)| expiry_format.parse_positive_expiry(time, now_ms, command))
+            .transpose()
     }
 }

@@ -6,10 +6,10 @@ use sojourn_service::service::{Permit, Service};
 
 use super::Args;
 use super::arguments::{parse_integer, uppercase_keyword};
-use crate::channels::{GLOB_STEPS_MAX, glob_matches};
+use crate::channels::{GLOB_MATCH_STEPS_MAX, glob_matches};
 use crate::client::{ClientContext, DATABASE_COUNT};
 use crate::error::{CommandResult, SYNTAX_ERROR, error};
-use crate::keyspace::check_reply_bytes;
+use crate::keyspace::check_reply_size;
 use crate::protocol::Reply;
 
 /// The number of records that one `SCAN` examines if it has no `COUNT` option.
@@ -19,7 +19,7 @@ const SCAN_COUNT_MAX: usize = 1_000;
 const KEYS_PER_REPLY_MAX: usize = 100_000;
 /// The width of a `SCAN` cursor in bits. Some clients store the cursor in an `f64`, which represents integers
 /// exactly only up to 53 bits.
-const CURSOR_BITS: u32 = 53;
+const SCAN_CURSOR_BITS: u32 = 53;
 
 pub(super) fn are_valid_flush_options(options: Args<'_>) -> bool {
     matches!(options, [] | [_])
@@ -30,37 +30,45 @@ impl ClientContext {
     pub(crate) async fn run_database_command(&self, name: &'static str, args: Args<'_>) -> CommandResult {
         match name {
             "keys" => self.run_keys_command(args[1]).await,
-            "scan" => self.scan(args[1], &args[2..]).await,
+            "scan" => self.run_scan_command(args[1], &args[2..]).await,
             "dbsize" => {
                 let keys = self
-                    .shared
+                    .server_state
                     .key_service
-                    .count_keys(&self.request_permit("DBSIZE", Role::Read)?)
+                    .count_keys(&self.acquire_permit("DBSIZE", Role::Read)?)
                     .await?
                     .key_count();
                 Ok(Reply::Integer(i64::try_from(keys).unwrap_or(i64::MAX)))
             }
             "script" => self.run_script_cache_command(args).await,
-            "info" => self.info(&args[1..]).await,
+            "info" => self.run_info_command(&args[1..]).await,
             _ if !are_valid_flush_options(&args[1..]) => error(SYNTAX_ERROR),
-            "flushdb" => self.flush("FLUSHDB", self.database..self.database + 1).await,
-            _ => self.flush("FLUSHALL", 0..DATABASE_COUNT).await,
+            "flushdb" => {
+                self.flush_databases("FLUSHDB", self.selected_database..self.selected_database + 1).await
+            }
+            _ => self.flush_databases("FLUSHALL", 0..DATABASE_COUNT).await,
         }
     }
 
-    async fn flush(&self, audit_name: &'static str, databases: std::ops::Range<u32>) -> CommandResult {
-        let clients: Vec<Self> = databases.map(|database| self.in_database(database)).collect();
+    async fn flush_databases(
+        &self,
+        audit_name: &'static str,
+        databases: std::ops::Range<u32>,
+    ) -> CommandResult {
+        let clients: Vec<Self> = databases.map(|database| self.with_database(database)).collect();
         let permits: Vec<Permit<'_>> = clients
             .iter()
-            .map(|client| client.request_permit(audit_name, Role::Admin))
+            .map(|client| client.acquire_permit(audit_name, Role::Admin))
             .collect::<CommandResult<_>>()?;
-        futures::future::try_join_all(permits.iter().map(|permit| self.shared.key_service.flush(permit)))
-            .await?;
+        futures::future::try_join_all(
+            permits.iter().map(|permit| self.server_state.key_service.flush_namespace(permit)),
+        )
+        .await?;
         Ok(Reply::OK)
     }
 
     async fn run_keys_command(&self, pattern: &[u8]) -> CommandResult {
-        let permit = self.request_permit("KEYS", Role::Export)?;
+        let permit = self.acquire_permit("KEYS", Role::Export)?;
         Service::run_audited(&permit, async { Ok(self.list_all_keys(&permit, pattern).await) }).await?
     }
 
@@ -70,9 +78,9 @@ impl ClientContext {
         let mut after = None;
         loop {
             let names;
-            (names, after) = self.list_key_page(permit, pattern, after, SCAN_COUNT_MAX).await?;
+            (names, after) = self.scan_key_page(permit, pattern, after, SCAN_COUNT_MAX).await?;
             bytes.resize(bytes.bytes() + names.iter().map(Reply::memory_bytes).sum::<usize>());
-            check_reply_bytes(bytes.bytes())?;
+            check_reply_size(bytes.bytes())?;
             keys.extend(names);
             if keys.len() > KEYS_PER_REPLY_MAX {
                 return error(format!("ERR KEYS returns at most {KEYS_PER_REPLY_MAX} keys; use SCAN"));
@@ -83,7 +91,7 @@ impl ClientContext {
         }
     }
 
-    async fn scan(&self, cursor: &[u8], options: Args<'_>) -> CommandResult {
+    async fn run_scan_command(&self, cursor: &[u8], options: Args<'_>) -> CommandResult {
         let Some(cursor) = str::from_utf8(cursor).ok().and_then(|text| text.parse::<u64>().ok()) else {
             return error("ERR invalid cursor");
         };
@@ -100,9 +108,9 @@ impl ClientContext {
                 _ => return error(SYNTAX_ERROR),
             }
         }
-        let permit = self.request_permit("SCAN", Role::Export)?;
+        let permit = self.acquire_permit("SCAN", Role::Export)?;
         let list = async {
-            Ok(self.list_key_page(&permit, pattern, (cursor > 0).then(|| cursor_to_key(cursor)), count).await)
+            Ok(self.scan_key_page(&permit, pattern, (cursor > 0).then(|| cursor_to_key(cursor)), count).await)
         };
         let (names, last) = Service::run_audited(&permit, list).await??;
         Ok(Reply::Array(vec![Reply::bulk(last.map_or(0, key_to_cursor).to_string()), Reply::Array(names)]))
@@ -114,29 +122,31 @@ impl ClientContext {
     /// Sojourn stores key names only for prefixes that are configured with `listed = true`. If the scan meets
     /// keys without a stored name and the pattern could match them, it fails instead of returning an
     /// incomplete list.
-    async fn list_key_page(
+    async fn scan_key_page(
         &self,
         permit: &Permit<'_>,
         pattern: &[u8],
         after: Option<Key>,
         count: usize,
     ) -> CommandResult<(Vec<Reply>, Option<Key>)> {
-        let scanned = self.shared.key_service.scan(permit, after, count).await?;
-        if scanned.unnamed_keys > 0 && !self.shared.rules.lists_all_with_prefix(&literal_prefix(pattern)) {
+        let scanned = self.server_state.key_service.scan_keys(permit, after, count).await?;
+        if scanned.unnamed_key_count > 0
+            && !self.server_state.key_rules.stores_all_key_names_with_prefix(&literal_prefix(pattern))
+        {
             return error(
                 "ERR this pattern may match keys whose names are not stored; set `listed = true` in a \
                  [[redis.prefix]] section that covers it",
             );
         }
-        let mut steps_left = GLOB_STEPS_MAX;
+        let mut steps_left = GLOB_MATCH_STEPS_MAX;
         let mut names = Vec::new();
-        for name in scanned.names {
+        for name in scanned.key_names {
             let Some(is_match) = glob_matches(pattern, &name, &mut steps_left) else {
                 return error("ERR the pattern takes too long to match");
             };
-            names.extend(is_match.then_some(Reply::Bulk(name)));
+            names.extend(is_match.then_some(Reply::BulkString(name)));
         }
-        Ok((names, scanned.cursor))
+        Ok((names, scanned.next_cursor))
     }
 }
 
@@ -159,12 +169,12 @@ fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
 /// Storage keys are hashes, so two keys are extremely unlikely to share a cursor.
 fn key_to_cursor(Key(key): Key) -> u64 {
     // Cursor 0 is reserved for the start and the end of a scan.
-    ((u128::from_be_bytes(key) >> (u128::BITS - CURSOR_BITS)) as u64).max(1)
+    ((u128::from_be_bytes(key) >> (u128::BITS - SCAN_CURSOR_BITS)) as u64).max(1)
 }
 
 /// Converts a `SCAN` cursor to the highest storage key that starts with the cursor's bits. The scan resumes
 /// after this key.
 fn cursor_to_key(cursor: u64) -> Key {
-    let first = u128::from(cursor.min((1 << CURSOR_BITS) - 1)) << (u128::BITS - CURSOR_BITS);
-    Key((first | u128::MAX >> CURSOR_BITS).to_be_bytes())
+    let first = u128::from(cursor.min((1 << SCAN_CURSOR_BITS) - 1)) << (u128::BITS - SCAN_CURSOR_BITS);
+    Key((first | u128::MAX >> SCAN_CURSOR_BITS).to_be_bytes())
 }

@@ -3,23 +3,23 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use super::arguments::{parse_integer, wrong_arity_error};
-use super::strings::OVERFLOW_ERROR;
+use super::strings::INTEGER_OVERFLOW_ERROR;
 use super::{Args, KeyCommandResult, bulk_or_nil};
 use crate::error::{CommandResult, error};
 use crate::keyspace::{HashFields, Transaction};
 use crate::protocol::Reply;
 
-fn field_value<'t>(
+fn read_hash_field<'t>(
     keys: &'t mut Transaction<'_>,
     name: &[u8],
     field: &[u8],
 ) -> CommandResult<Option<&'t [u8]>> {
-    Ok(keys.key(name).as_hash()?.and_then(|fields| fields.get(field)).map(|value| &**value))
+    Ok(keys.key_mut(name).as_hash()?.and_then(|fields| fields.get(field)).map(|value| &**value))
 }
 
 fn set_field_pairs(keys: &mut Transaction<'_>, args: Args<'_>, command: &str) -> CommandResult<usize> {
     let (pairs, []) = args[2..].as_chunks() else { return wrong_arity_error(command) };
-    keys.key(args[1]).set_fields(pairs.iter().map(|[field, value]| (*field, *value)).collect())
+    keys.key_mut(args[1]).set_hash_fields(pairs.iter().map(|[field, value]| (*field, *value)).collect())
 }
 
 pub(super) fn hset<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
@@ -31,7 +31,7 @@ pub(super) fn hmset<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCom
 }
 
 pub(super) fn hsetnx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    if field_value(keys, args[1], args[2])?.is_some() {
+    if read_hash_field(keys, args[1], args[2])?.is_some() {
         return Ok(false.into());
     }
     Ok(set_field_pairs(keys, args, "hsetnx")?.into())
@@ -39,66 +39,66 @@ pub(super) fn hsetnx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCo
 
 pub(super) fn hincrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     let amount = parse_integer(args[3])?;
-    let Ok(old) = field_value(keys, args[1], args[2])?.map_or(Ok(0), parse_integer) else {
+    let Ok(old) = read_hash_field(keys, args[1], args[2])?.map_or(Ok(0), parse_integer) else {
         return error("ERR hash value is not an integer");
     };
-    let Some(sum) = old.checked_add(amount) else { return error(OVERFLOW_ERROR) };
-    keys.key(args[1]).set_fields([(args[2], sum.to_string().as_bytes())].into())?;
+    let Some(sum) = old.checked_add(amount) else { return error(INTEGER_OVERFLOW_ERROR) };
+    keys.key_mut(args[1]).set_hash_fields([(args[2], sum.to_string().as_bytes())].into())?;
     Ok(Reply::Integer(sum).into())
 }
 
 pub(super) fn hdel<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    let key = keys.key(args[1]);
+    let key = keys.key_mut(args[1]);
     // Fails with `WRONGTYPE` if the key is not a hash.
     key.as_hash()?;
-    Ok(key.remove_entries(&args[2..]).into())
+    Ok(key.remove_fields_or_members(&args[2..]).into())
 }
 
 pub(super) fn hget<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(field_value(keys, args[1], args[2])?.into())
+    Ok(read_hash_field(keys, args[1], args[2])?.into())
 }
 
 pub(super) fn hmget<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     let mut values = Vec::with_capacity(args.len() - 2);
     for field in &args[2..] {
-        let value = bulk_or_nil(field_value(keys, args[1], field)?);
-        keys.charge_reply(value.memory_bytes())?;
+        let value = bulk_or_nil(read_hash_field(keys, args[1], field)?);
+        keys.charge_reply_bytes(value.memory_bytes())?;
         values.push(value);
     }
     Ok(Reply::Array(values).into())
 }
 
 pub(super) fn hexists<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(field_value(keys, args[1], args[2])?.is_some().into())
+    Ok(read_hash_field(keys, args[1], args[2])?.is_some().into())
 }
 
 pub(super) fn hstrlen<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(field_value(keys, args[1], args[2])?.map_or(0, <[u8]>::len).into())
+    Ok(read_hash_field(keys, args[1], args[2])?.map_or(0, <[u8]>::len).into())
 }
 
 pub(super) fn hlen<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(keys.key(args[1]).as_hash()?.map_or(0, HashFields::len).into())
+    Ok(keys.key_mut(args[1]).as_hash()?.map_or(0, HashFields::len).into())
 }
 
-fn map_fields<T>(
+fn map_hash_fields<T>(
     keys: &mut Transaction<'_>,
     name: &[u8],
     item: impl Fn(&[u8], &[u8]) -> T,
 ) -> CommandResult<Vec<T>> {
-    Ok(keys.key(name).as_hash()?.into_iter().flatten().map(|(field, value)| item(field, value)).collect())
+    Ok(keys.key_mut(name).as_hash()?.into_iter().flatten().map(|(field, value)| item(field, value)).collect())
 }
 
 pub(super) fn hgetall<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(Reply::Map(map_fields(keys, args[1], |field, value| {
+    Ok(Reply::Map(map_hash_fields(keys, args[1], |field, value| {
         (bulk_or_nil(Some(field)), bulk_or_nil(Some(value)))
     })?)
     .into())
 }
 
 pub(super) fn hkeys<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(Reply::Array(map_fields(keys, args[1], |field, _| bulk_or_nil(Some(field)))?).into())
+    Ok(Reply::Array(map_hash_fields(keys, args[1], |field, _| bulk_or_nil(Some(field)))?).into())
 }
 
 pub(super) fn hvals<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(Reply::Array(map_fields(keys, args[1], |_, value| bulk_or_nil(Some(value)))?).into())
+    Ok(Reply::Array(map_hash_fields(keys, args[1], |_, value| bulk_or_nil(Some(value)))?).into())
 }

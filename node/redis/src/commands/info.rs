@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use sojourn_base::telemetry::CommandCount;
+use sojourn_base::telemetry::CommandStats;
 use sojourn_config::AfterDelete;
 use sojourn_service::access::Role;
 use sojourn_service::service::keys::KeyCount;
@@ -11,12 +11,12 @@ use super::Args;
 use super::server::REDIS_VERSION;
 use crate::client::ClientContext;
 use crate::error::CommandResult;
-use crate::keyspace::RULES_BY_TAG;
+use crate::keyspace::LOGOUT_RULES_BY_TAG;
 use crate::protocol::Reply;
 
 /// The names of the `INFO` sections, in reply order. Each name is paired with `true` if a plain `INFO`
 /// command includes that section.
-const SECTIONS: [(&str, bool); 9] = [
+const INFO_SECTIONS: [(&str, bool); 9] = [
     ("Server", true),
     ("Clients", true),
     ("Memory", true),
@@ -29,7 +29,7 @@ const SECTIONS: [(&str, bool); 9] = [
 ];
 
 /// Returns the `INFO` reply of a node that is still loading its data.
-pub(crate) fn info_while_starting() -> Reply {
+pub(crate) fn startup_info_reply() -> Reply {
     Reply::VerbatimString(format!(
         "# Server\r\nredis_version:{REDIS_VERSION}\r\n\r\n# Persistence\r\nloading:1\r\n"
     ))
@@ -40,19 +40,19 @@ pub(crate) fn info_while_starting() -> Reply {
 struct InfoSection(String);
 
 impl InfoSection {
-    fn add(&mut self, name: impl Display, value: impl Display) {
+    fn add_field(&mut self, name: impl Display, value: impl Display) {
         let _ = write!(self.0, "{name}:{value}\r\n");
     }
 }
 
 impl ClientContext {
-    pub(super) async fn info(&self, requested: Args<'_>) -> CommandResult {
+    pub(super) async fn run_info_command(&self, requested: Args<'_>) -> CommandResult {
         let is_requested =
             |name: &str| requested.iter().any(|section| section.eq_ignore_ascii_case(name.as_bytes()));
         let wants_all = is_requested("all") || is_requested("everything");
         let wants_default = requested.is_empty() || is_requested("default");
         let mut sections = Vec::new();
-        for (name, is_default) in SECTIONS {
+        for (name, is_default) in INFO_SECTIONS {
             if wants_all || wants_default && is_default || is_requested(name) {
                 sections.push(format!("# {name}\r\n{}", self.build_info_section(name).await.0));
             }
@@ -65,66 +65,77 @@ impl ClientContext {
     }
 
     async fn build_info_section(&self, name: &str) -> InfoSection {
-        let shared = &self.shared;
+        let shared = &self.server_state;
         let counters = shared.key_service.counters().redis();
         let mut fields = InfoSection::default();
         match name {
             "Server" => {
-                let uptime = shared.env.clock.monotonic().saturating_sub(shared.stats.started_at).as_secs();
-                fields.add("redis_version", REDIS_VERSION);
-                fields.add("redis_mode", "standalone");
-                fields.add("server_name", "sojourn");
-                fields.add("sojourn_version", env!("CARGO_PKG_VERSION"));
-                fields.add("uptime_in_seconds", uptime);
-                fields.add("uptime_in_days", uptime / 86_400);
+                let uptime =
+                    shared.env.clock.monotonic().saturating_sub(shared.info_stats.started_at).as_secs();
+                fields.add_field("redis_version", REDIS_VERSION);
+                fields.add_field("redis_mode", "standalone");
+                fields.add_field("server_name", "sojourn");
+                fields.add_field("sojourn_version", env!("CARGO_PKG_VERSION"));
+                fields.add_field("uptime_in_seconds", uptime);
+                fields.add_field("uptime_in_days", uptime / 86_400);
             }
             "Clients" => {
-                fields.add("connected_clients", counters.connections().open);
-                fields.add("maxclients", shared.config.connections_max);
-                fields.add("blocked_clients", 0);
+                fields.add_field("connected_clients", counters.connection_counts().open);
+                fields.add_field("maxclients", shared.config.connections_max);
+                fields.add_field("blocked_clients", 0);
             }
             "Memory" => {
                 let bytes = shared.key_service.cache_bytes();
-                fields.add("used_memory", bytes);
-                fields.add("used_memory_human", format_args!("{:.2}M", bytes as f64 / f64::from(1 << 20)));
+                fields.add_field("used_memory", bytes);
+                fields.add_field(
+                    "used_memory_human",
+                    format_args!("{:.2}M", bytes as f64 / f64::from(1 << 20)),
+                );
                 // Records that are evicted from the cache stay on disk, so memory does not limit the number
                 // of keys.
-                fields.add("maxmemory", 0);
-                fields.add("maxmemory_policy", "noeviction");
+                fields.add_field("maxmemory", 0);
+                fields.add_field("maxmemory_policy", "noeviction");
             }
-            "Persistence" => fields.add("loading", u8::from(shared.check_ready().is_err())),
+            "Persistence" => fields.add_field("loading", u8::from(shared.check_ready().is_err())),
             "Stats" => {
-                let connections = counters.connections();
-                fields.add("total_connections_received", connections.accepted);
-                fields.add(
+                let connections = counters.connection_counts();
+                fields.add_field("total_connections_received", connections.accepted);
+                fields.add_field(
                     "total_commands_processed",
-                    counters.commands().map(|count| count.calls).sum::<u64>(),
+                    counters.command_stats().map(|count| count.call_count).sum::<u64>(),
                 );
-                fields.add("rejected_connections", connections.rejected);
-                fields.add("evicted_keys", 0);
-                fields.add("total_error_replies", counters.commands().map(|count| count.errors).sum::<u64>());
+                fields.add_field("rejected_connections", connections.rejected);
+                fields.add_field("evicted_keys", 0);
+                fields.add_field(
+                    "total_error_replies",
+                    counters.command_stats().map(|count| count.error_count).sum::<u64>(),
+                );
             }
             "Replication" => {
-                fields.add("role", "master");
-                fields.add("connected_slaves", 0);
+                fields.add_field("role", "master");
+                fields.add_field("connected_slaves", 0);
             }
             "Commandstats" => {
-                for CommandCount { name, calls, errors } in counters.commands() {
+                for CommandStats { name, call_count, error_count } in counters.command_stats() {
                     // Commands are not timed individually, but parsers expect all of these fields in this
                     // order.
                     let value = format!(
-                        "calls={calls},usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls={errors}"
+                        "calls={call_count},usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls={error_count}"
                     );
-                    fields.add(format_args!("cmdstat_{name}"), value);
+                    fields.add_field(format_args!("cmdstat_{name}"), value);
                 }
             }
-            "Cluster" => fields.add("cluster_enabled", 0),
+            "Cluster" => fields.add_field("cluster_enabled", 0),
             _ => {
-                for (database, KeyCount { keys, expiring }) in shared.stats.key_counts(shared).await {
-                    if keys > 0 && self.caller.can_see_namespace(&shared.namespaces[database]) {
-                        fields.add(
+                for (database, KeyCount { total_keys, keys_with_ttl }) in
+                    shared.info_stats.key_counts(shared).await
+                {
+                    if total_keys > 0
+                        && self.caller.can_see_namespace(&shared.namespace_by_database[database])
+                    {
+                        fields.add_field(
                             format_args!("db{database}"),
-                            format_args!("keys={keys},expires={expiring},avg_ttl=0"),
+                            format_args!("keys={total_keys},expires={keys_with_ttl},avg_ttl=0"),
                         );
                     }
                 }
@@ -137,10 +148,11 @@ impl ClientContext {
     /// rule, which decides whether a deleted key can be written again. Each key counts under the rule that
     /// applied when it was created.
     async fn build_logout_rules_section(&self) -> CommandResult<String> {
-        let counted = self.shared.key_service.count_keys(&self.request_permit("INFO", Role::Read)?).await?;
-        let [unrecorded, by_rule @ ..] = counted.keys_by_tag;
+        let counted =
+            self.server_state.key_service.count_keys(&self.acquire_permit("INFO", Role::Read)?).await?;
+        let [unrecorded, by_rule @ ..] = counted.key_counts_by_logout_rule;
         let mut text = "# Logout_rules\r\n".to_owned();
-        for (rule, keys) in RULES_BY_TAG.into_iter().zip(by_rule) {
+        for (rule, keys) in LOGOUT_RULES_BY_TAG.into_iter().zip(by_rule) {
             let rule = match rule {
                 AfterDelete::Always => "always",
                 AfterDelete::IfSeenAbsent => "if_seen_absent",

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::arguments::{count_reply, escape_for_error, uppercase_keyword};
+use super::arguments::{count_to_reply, escape_for_error, uppercase_keyword};
 use super::table::{COMMANDS, Command, CommandKind, CommandSpec, KeyPositions};
 use crate::error::{CommandResult, error};
 use crate::protocol::Reply;
@@ -15,11 +15,11 @@ pub(super) fn run_command_introspection(arguments: &[Bytes]) -> CommandResult {
     let describe_all = || Reply::Array(COMMANDS.iter().map(describe_command).collect());
     let Some((action, names)) = arguments.split_first() else { return Ok(describe_all()) };
     match (uppercase_keyword(action).as_ref(), names) {
-        ("COUNT", []) => Ok(count_reply(COMMANDS.len())),
+        ("COUNT", []) => Ok(count_to_reply(COMMANDS.len())),
         ("LIST", []) => Ok(Reply::Array(COMMANDS.iter().map(|spec| Reply::bulk(spec.name)).collect())),
         ("INFO", []) => Ok(describe_all()),
         ("INFO", _) => {
-            let found = names.iter().map(|name| Command::find(name));
+            let found = names.iter().map(|name| Command::find_by_name(name));
             Ok(Reply::Array(
                 found
                     .map(|command| command.map_or(Reply::Nil, |command| describe_command(&command)))
@@ -33,17 +33,17 @@ pub(super) fn run_command_introspection(arguments: &[Bytes]) -> CommandResult {
 
 fn describe_command(spec: &CommandSpec) -> Reply {
     let flag = match &spec.kind {
-        CommandKind::Keys(command) => Some(if command.access.may_write { "write" } else { "readonly" }),
+        CommandKind::KeyCommand(command) => Some(if command.access.may_write { "write" } else { "readonly" }),
         CommandKind::Eval => Some("movablekeys"),
         CommandKind::PubSub | CommandKind::Subscription => Some("pubsub"),
         _ => None,
     };
     let first_last_and_step = match &spec.kind {
-        CommandKind::Keys(command) => match command.key_positions {
-            KeyPositions::First => [1, 1, 1],
-            KeyPositions::All if spec.arity > 0 => [1, i64::from(spec.arity) - 1, 1],
-            KeyPositions::All => [1, -1, 1],
-            KeyPositions::Pairs => [1, -1, 2],
+        CommandKind::KeyCommand(command) => match command.key_positions {
+            KeyPositions::FirstArgument => [1, 1, 1],
+            KeyPositions::AllArguments if spec.arity > 0 => [1, i64::from(spec.arity) - 1, 1],
+            KeyPositions::AllArguments => [1, -1, 1],
+            KeyPositions::KeyValuePairs => [1, -1, 2],
         },
         _ if spec.name == "watch" => [1, -1, 1],
         _ => [0, 0, 0],

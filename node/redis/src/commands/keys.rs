@@ -5,31 +5,31 @@
 use super::arguments::{ExpiryFormat, escape_for_error, parse_integer, uppercase_keyword};
 use super::{Args, KeyCommandResult};
 use crate::error::{CommandResult, error};
-use crate::keyspace::{Content, Transaction};
+use crate::keyspace::{KeyContent, Transaction};
 use crate::protocol::Reply;
 
 pub(super) fn del<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(args[1..].iter().filter(|name| keys.key(name).delete()).count().into())
+    Ok(args[1..].iter().filter(|name| keys.key_mut(name).delete()).count().into())
 }
 
 pub(super) fn exists<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(args[1..].iter().filter(|name| keys.key(name).exists()).count().into())
+    Ok(args[1..].iter().filter(|name| keys.key_mut(name).exists()).count().into())
 }
 
-pub(super) fn type_name<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(Reply::simple_string(keys.key(args[1]).content().map_or("none", Content::type_name)).into())
+pub(super) fn run_type_command<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    Ok(Reply::simple_string(keys.key_mut(args[1]).content().map_or("none", KeyContent::type_name)).into())
 }
 
-fn set_expiry<'t>(
+fn run_expire_command<'t>(
     keys: &mut Transaction<'_>,
     args: Args<'_>,
-    form: ExpiryFormat,
+    expiry_format: ExpiryFormat,
     command: &str,
 ) -> KeyCommandResult<'t> {
-    const FLAGS: [&str; 4] = ["NX", "XX", "GT", "LT"];
+    const EXPIRE_CONDITIONS: [&str; 4] = ["NX", "XX", "GT", "LT"];
     let mut flags = [false; 4];
     for option in &args[3..] {
-        let Some(index) = FLAGS.iter().position(|flag| *flag == uppercase_keyword(option)) else {
+        let Some(index) = EXPIRE_CONDITIONS.iter().position(|flag| *flag == uppercase_keyword(option)) else {
             return error(format!("ERR Unsupported option {}", escape_for_error(option)));
         };
         flags[index] = true;
@@ -42,8 +42,9 @@ fn set_expiry<'t>(
         return error("ERR GT and LT options at the same time are not compatible");
     }
     let now_ms = keys.now_ms();
-    let at_ms = u64::try_from(form.to_unix_ms(parse_integer(args[2])?, now_ms, command)?).unwrap_or(0);
-    let key = keys.key(args[1]);
+    let at_ms =
+        u64::try_from(expiry_format.to_unix_ms(parse_integer(args[2])?, now_ms, command)?).unwrap_or(0);
+    let key = keys.key_mut(args[1]);
     // A key without a TTL counts as having an infinite TTL, so `GT` never applies to it and `LT` always does.
     let is_excluded = match key.effective_expiry_ms() {
         Some(old_ms) => nx || gt && at_ms <= old_ms || lt && at_ms >= old_ms,
@@ -61,23 +62,23 @@ fn set_expiry<'t>(
 }
 
 pub(super) fn expire<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    set_expiry(keys, args, ExpiryFormat::RelativeSeconds, "expire")
+    run_expire_command(keys, args, ExpiryFormat::RelativeSeconds, "expire")
 }
 
 pub(super) fn pexpire<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    set_expiry(keys, args, ExpiryFormat::RelativeMillis, "pexpire")
+    run_expire_command(keys, args, ExpiryFormat::RelativeMillis, "pexpire")
 }
 
 pub(super) fn expireat<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    set_expiry(keys, args, ExpiryFormat::UnixSeconds, "expireat")
+    run_expire_command(keys, args, ExpiryFormat::UnixSeconds, "expireat")
 }
 
 pub(super) fn pexpireat<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    set_expiry(keys, args, ExpiryFormat::UnixMillis, "pexpireat")
+    run_expire_command(keys, args, ExpiryFormat::UnixMillis, "pexpireat")
 }
 
 pub(super) fn persist<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    let key = keys.key(args[1]);
+    let key = keys.key_mut(args[1]);
     let has_ttl = key.exists() && key.effective_expiry_ms().is_some();
     if has_ttl {
         key.set_expiry(None);
@@ -87,13 +88,13 @@ pub(super) fn persist<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyC
 
 /// Builds the reply of `TTL` or a similar command: the time from `since_ms` to the key's expiry, rounded to
 /// units of `unit_ms`. The reply is -1 if the key has no TTL, and -2 if the key does not exist.
-fn expiry_reply<'t>(
+fn build_ttl_reply<'t>(
     keys: &mut Transaction<'_>,
     name: &[u8],
     since_ms: u64,
     unit_ms: u64,
 ) -> KeyCommandResult<'t> {
-    let key = keys.key(name);
+    let key = keys.key_mut(name);
     let rounded = |at_ms: u64| {
         i64::try_from(at_ms.saturating_sub(since_ms).saturating_add(unit_ms / 2) / unit_ms)
             .unwrap_or(i64::MAX)
@@ -102,32 +103,32 @@ fn expiry_reply<'t>(
 }
 
 pub(super) fn ttl<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    expiry_reply(keys, args[1], keys.now_ms(), 1_000)
+    build_ttl_reply(keys, args[1], keys.now_ms(), 1_000)
 }
 
 pub(super) fn pttl<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    expiry_reply(keys, args[1], keys.now_ms(), 1)
+    build_ttl_reply(keys, args[1], keys.now_ms(), 1)
 }
 
 pub(super) fn expiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    expiry_reply(keys, args[1], 0, 1_000)
+    build_ttl_reply(keys, args[1], 0, 1_000)
 }
 
 pub(super) fn pexpiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    expiry_reply(keys, args[1], 0, 1)
+    build_ttl_reply(keys, args[1], 0, 1)
 }
 
 /// Renames the key `from` to `to`. Returns `false` if the names are equal, or if `to` exists and `overwrites`
 /// is false.
 fn rename_key(keys: &mut Transaction<'_>, from: &[u8], to: &[u8], overwrites: bool) -> CommandResult<bool> {
-    if !keys.key(from).exists() {
+    if !keys.key_mut(from).exists() {
         return error("ERR no such key");
     }
-    if from == to || !overwrites && keys.key(to).exists() {
+    if from == to || !overwrites && keys.key_mut(to).exists() {
         return Ok(false);
     }
-    if let Some((content, expires_at_ms)) = keys.key(from).move_out() {
-        keys.key(to).move_in(content, expires_at_ms);
+    if let Some((content, expires_at_ms)) = keys.key_mut(from).take_for_rename() {
+        keys.key_mut(to).replace_from_rename(content, expires_at_ms);
     }
     Ok(true)
 }

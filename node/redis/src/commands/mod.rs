@@ -17,7 +17,7 @@ mod table;
 
 use bytes::Bytes;
 
-pub(super) use info::info_while_starting;
+pub(super) use info::startup_info_reply;
 pub(super) use multi::MultiState;
 pub(super) use scripts::TransactionRunner;
 pub(super) use table::{COMMANDS, Command, CommandKind, KeyCommand};
@@ -35,52 +35,52 @@ pub(super) enum KeyCommandReply<'t> {
     /// A bulk string reply that borrows the stored value, so that the value is copied only once, into the
     /// connection's output buffer.
     BorrowedBulk(&'t [u8]),
-    Reply(Reply),
+    Owned(Reply),
 }
 
 impl KeyCommandReply<'_> {
     #[inline]
-    pub(super) fn write(&self, version: ProtocolVersion, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, version: ProtocolVersion, out: &mut Vec<u8>) {
         match self {
-            Self::BorrowedBulk(value) => Reply::write_bulk(value, out),
-            Self::Reply(reply) => reply.write(version, out),
+            Self::BorrowedBulk(value) => Reply::encode_bulk_string(value, out),
+            Self::Owned(reply) => reply.encode(version, out),
         }
     }
 
     pub(super) fn into_reply(self) -> Reply {
         match self {
             Self::BorrowedBulk(value) => bulk_or_nil(Some(value)),
-            Self::Reply(reply) => reply,
+            Self::Owned(reply) => reply,
         }
     }
 }
 
 impl From<Reply> for KeyCommandReply<'_> {
     fn from(reply: Reply) -> Self {
-        Self::Reply(reply)
+        Self::Owned(reply)
     }
 }
 
 impl From<bool> for KeyCommandReply<'_> {
     fn from(is_true: bool) -> Self {
-        Self::Reply(Reply::Integer(is_true.into()))
+        Self::Owned(Reply::Integer(is_true.into()))
     }
 }
 
 impl From<usize> for KeyCommandReply<'_> {
     fn from(count: usize) -> Self {
-        Self::Reply(arguments::count_reply(count))
+        Self::Owned(arguments::count_to_reply(count))
     }
 }
 
 impl<'t> From<Option<&'t [u8]>> for KeyCommandReply<'t> {
     fn from(value: Option<&'t [u8]>) -> Self {
-        value.map_or(Self::Reply(Reply::Nil), Self::BorrowedBulk)
+        value.map_or(Self::Owned(Reply::Nil), Self::BorrowedBulk)
     }
 }
 
 fn bulk_or_nil(value: Option<&[u8]>) -> Reply {
-    value.map_or(Reply::Nil, |value| Reply::Bulk(Bytes::copy_from_slice(value)))
+    value.map_or(Reply::Nil, |value| Reply::BulkString(Bytes::copy_from_slice(value)))
 }
 
 /// Borrows owned arguments as the byte slices that command handlers expect.

@@ -15,52 +15,52 @@ use super::{Args, Command, CommandKind, TransactionRunner, borrow_args};
 use crate::client::{ClientContext, WatchedVersions};
 use crate::connection::Connection;
 use crate::error::{CommandResult, error};
-use crate::keyspace::{Transaction, check_reply_bytes};
+use crate::keyspace::{Transaction, check_reply_size};
 use crate::protocol::Reply;
 use crate::script::ScriptSlot;
 
-const QUEUED_COMMANDS_MAX: usize = 10_000;
+const COMMANDS_PER_TRANSACTION_MAX: usize = 10_000;
 const TRANSACTION_BYTES_MAX: usize = 16 << 20;
-const WATCHED_KEYS_MAX: usize = 10_000;
+const WATCHED_KEYS_PER_CONNECTION_MAX: usize = 10_000;
 /// The maximum number of distinct `KEYS`, `SCAN` and `DBSIZE` calls that the scripts of one transaction may
 /// make. Each such call causes the transaction to run again.
-const LISTINGS_MAX: usize = 256;
+const KEY_LISTINGS_PER_TRANSACTION_MAX: usize = 256;
 /// The maximum number of commands in a transaction that runs directly on an async worker thread. A larger
 /// transaction may be slow, so it runs as a blocking computation and counts against the limit on concurrent
 /// scripts.
-const INLINE_COMMANDS_MAX: usize = 64;
+const SMALL_TRANSACTION_COMMANDS_MAX: usize = 64;
 
 type QueuedCommand = (Command, Vec<Bytes>);
 
 /// A connection's `MULTI` and `WATCH` state: its queued commands and its watched keys.
 #[derive(Default)]
 pub(crate) struct MultiState {
-    queue: Option<CommandQueue>,
+    command_queue: Option<CommandQueue>,
     /// The keys that the client has passed to `WATCH`, with their versions at that time, by database number.
-    watched: BTreeMap<u32, WatchedVersions>,
-    watched_bytes: usize,
+    watched_keys_by_database: BTreeMap<u32, WatchedVersions>,
+    watched_key_name_bytes: usize,
 }
 
 #[derive(Default)]
 struct CommandQueue {
     commands: Vec<QueuedCommand>,
-    bytes: usize,
-    is_rejected: bool,
+    total_bytes: usize,
+    has_rejected_command: bool,
 }
 
 impl MultiState {
-    pub(crate) fn is_open(&self) -> bool {
-        self.queue.is_some()
+    pub(crate) fn is_in_multi_block(&self) -> bool {
+        self.command_queue.is_some()
     }
 
-    pub(crate) fn unwatch(&mut self) {
-        self.watched.clear();
-        self.watched_bytes = 0;
+    pub(crate) fn unwatch_all_keys(&mut self) {
+        self.watched_keys_by_database.clear();
+        self.watched_key_name_bytes = 0;
     }
 
     /// Returns the memory that the queued commands and the watched key names use, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.queue.as_ref().map_or(0, |queue| queue.bytes) + self.watched_bytes
+        self.command_queue.as_ref().map_or(0, |queue| queue.total_bytes) + self.watched_key_name_bytes
     }
 
     /// Handles a command that was rejected before it could be queued, and returns its error reply. An open
@@ -68,7 +68,7 @@ impl MultiState {
     /// discarded.
     pub(crate) fn reject_command(&mut self, args: Args<'_>, error: Reply) -> Reply {
         let is_exec = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"));
-        match (&error, &mut self.queue) {
+        match (&error, &mut self.command_queue) {
             (Reply::Error(message), queue) if is_exec => {
                 if queue.is_some() {
                     *self = Self::default();
@@ -79,32 +79,39 @@ impl MultiState {
                 ))
             }
             (_, Some(queue)) => {
-                *queue = CommandQueue { is_rejected: true, ..CommandQueue::default() };
+                *queue = CommandQueue { has_rejected_command: true, ..CommandQueue::default() };
                 error
             }
             _ => error,
         }
     }
 
-    pub(crate) fn enqueue(&mut self, client: &ClientContext, command: Command, parts: Vec<Bytes>) -> Reply {
-        let Some(queue) = &mut self.queue else { return Reply::Nil };
-        queue.bytes += parts.iter().map(|part| part.len() + size_of::<Bytes>()).sum::<usize>();
+    pub(crate) fn enqueue_command(
+        &mut self,
+        client: &ClientContext,
+        command: Command,
+        parts: Vec<Bytes>,
+    ) -> Reply {
+        let Some(queue) = &mut self.command_queue else { return Reply::Nil };
+        queue.total_bytes += parts.iter().map(|part| part.len() + size_of::<Bytes>()).sum::<usize>();
         let check_result = match &command.spec().kind {
-            _ if queue.commands.len() >= QUEUED_COMMANDS_MAX || queue.bytes > TRANSACTION_BYTES_MAX => {
+            _ if queue.commands.len() >= COMMANDS_PER_TRANSACTION_MAX
+                || queue.total_bytes > TRANSACTION_BYTES_MAX =>
+            {
                 error(format!(
-                    "ERR a transaction may have at most {QUEUED_COMMANDS_MAX} commands and {TRANSACTION_BYTES_MAX} bytes"
+                    "ERR a transaction may have at most {COMMANDS_PER_TRANSACTION_MAX} commands and {TRANSACTION_BYTES_MAX} bytes"
                 ))
             }
             CommandKind::Subscription => error("ERR Command not allowed inside a transaction"),
             // Each queued command counts against the rate limit. `EXEC` checks the grants again, for the
             // database that is selected when the command runs.
-            CommandKind::Keys(key_command) => {
-                client.request_permit(command.audit_name(), key_command.required_role()).map(drop)
+            CommandKind::KeyCommand(key_command) => {
+                client.acquire_permit(command.audit_name(), key_command.required_role()).map(drop)
             }
             _ => Ok(()),
         };
         match check_result {
-            Ok(()) if queue.is_rejected => {}
+            Ok(()) if queue.has_rejected_command => {}
             Ok(()) => queue.commands.push((command, parts)),
             Err(error) => return self.reject_command(&[], error),
         }
@@ -114,41 +121,49 @@ impl MultiState {
 
 impl Connection {
     pub(crate) async fn run_transaction_command(&mut self, name: &str, parts: &[Bytes]) -> CommandResult {
-        match (name, self.multi.is_open()) {
+        match (name, self.multi_state.is_in_multi_block()) {
             ("multi", true) => error("ERR MULTI calls can not be nested"),
             ("multi", false) => {
-                self.multi.queue = Some(CommandQueue::default());
+                self.multi_state.command_queue = Some(CommandQueue::default());
                 Ok(Reply::OK)
             }
             ("watch", true) => error("ERR WATCH inside MULTI is not allowed"),
-            ("watch", false) => self.watch(parts).await,
+            ("watch", false) => self.watch_keys(parts).await,
             (_, false) => error(format!("ERR {} without MULTI", name.to_uppercase())),
             ("discard", true) => {
-                self.multi = MultiState::default();
+                self.multi_state = MultiState::default();
                 Ok(Reply::OK)
             }
-            (_, true) => match std::mem::take(&mut self.multi) {
-                MultiState { queue: Some(queue), watched, .. } if !queue.is_rejected => {
-                    self.exec(&queue.commands, watched).await
+            (_, true) => match std::mem::take(&mut self.multi_state) {
+                MultiState { command_queue: Some(queue), watched_keys_by_database, .. }
+                    if !queue.has_rejected_command =>
+                {
+                    self.run_queued_commands(&queue.commands, watched_keys_by_database).await
                 }
                 _ => error("EXECABORT Transaction discarded because of previous errors."),
             },
         }
     }
 
-    async fn watch(&mut self, names: &[Bytes]) -> CommandResult {
-        let watched = self.multi.watched.values().flat_map(WatchedVersions::keys).chain(names);
+    async fn watch_keys(&mut self, names: &[Bytes]) -> CommandResult {
+        let watched =
+            self.multi_state.watched_keys_by_database.values().flat_map(WatchedVersions::keys).chain(names);
         let (count, bytes) = watched.fold((0, 0), |(count, bytes), name| (count + 1, bytes + name.len()));
-        if count > WATCHED_KEYS_MAX || bytes > TRANSACTION_BYTES_MAX {
+        if count > WATCHED_KEYS_PER_CONNECTION_MAX || bytes > TRANSACTION_BYTES_MAX {
             return error(format!(
-                "ERR a connection may watch at most {WATCHED_KEYS_MAX} keys, whose names may total at most \
+                "ERR a connection may watch at most {WATCHED_KEYS_PER_CONNECTION_MAX} keys, whose names may total at most \
                  {TRANSACTION_BYTES_MAX} bytes"
             ));
         }
-        let permit = self.client.request_permit("WATCH", Role::Read)?;
-        let versions = self.client.read_versions(&permit, names.iter().cloned().collect()).await?;
-        self.multi.watched_bytes = bytes;
-        let watched = self.multi.watched.entry(self.client.database).or_default();
+        let permit = self.client_context.acquire_permit("WATCH", Role::Read)?;
+        let versions =
+            self.client_context.read_key_versions(&permit, names.iter().cloned().collect()).await?;
+        self.multi_state.watched_key_name_bytes = bytes;
+        let watched = self
+            .multi_state
+            .watched_keys_by_database
+            .entry(self.client_context.selected_database)
+            .or_default();
         for (name, version) in versions {
             // Watching a key again keeps its first version, so that a change between the two `WATCH` commands
             // still aborts `EXEC`.
@@ -157,18 +172,19 @@ impl Connection {
         Ok(Reply::OK)
     }
 
-    async fn exec(
+    async fn run_queued_commands(
         &mut self,
         mut commands: &[QueuedCommand],
         mut watched: BTreeMap<u32, WatchedVersions>,
     ) -> CommandResult {
-        let mut watched_in_current_db = watched.remove(&self.client.database).unwrap_or_default();
+        let mut watched_in_current_db =
+            watched.remove(&self.client_context.selected_database).unwrap_or_default();
         // A transaction covers only one database, so watched keys in other databases are checked beforehand.
         for (database, watched_versions) in watched {
-            let client = self.client.in_database(database);
+            let client = self.client_context.with_database(database);
             if client
-                .read_versions(
-                    &client.request_permit("EXEC", Role::Read)?,
+                .read_key_versions(
+                    &client.acquire_permit("EXEC", Role::Read)?,
                     watched_versions.keys().cloned().collect(),
                 )
                 .await?
@@ -179,14 +195,14 @@ impl Connection {
         }
         let mut replies = Vec::with_capacity(commands.len());
         // Once the replies exceed their limit, the remaining commands fail without running.
-        let mut reply_bytes = self.client.buffer_account.charge(0);
+        let mut reply_bytes = self.client_context.buffer_account.charge(0);
         // An empty block still needs one iteration to check its watched keys.
         while !commands.is_empty() || !watched_in_current_db.is_empty() {
             let splits_block = |(command, _): &QueuedCommand| {
                 matches!(command.kind, CommandKind::Database) || command.name == "select"
             };
             let atomic_len = commands.iter().position(splits_block).unwrap_or(commands.len());
-            let outcome = match check_reply_bytes(reply_bytes.bytes()) {
+            let outcome = match check_reply_size(reply_bytes.bytes()) {
                 Ok(()) => {
                     self.run_atomically(
                         "EXEC",
@@ -209,8 +225,8 @@ impl Connection {
             let (segment, rest) = commands.split_at(commands.len().min(atomic_len + 1));
             for (command, parts) in segment {
                 let reply = match command.kind {
-                    CommandKind::Keys(_) | CommandKind::Eval => results.next().unwrap_or(Reply::Nil),
-                    _ => match check_reply_bytes(reply_bytes.bytes()) {
+                    CommandKind::KeyCommand(_) | CommandKind::Eval => results.next().unwrap_or(Reply::Nil),
+                    _ => match check_reply_size(reply_bytes.bytes()) {
                         Ok(()) => self.run_command(*command, parts).await.unwrap_or_else(|error| error),
                         Err(exceeded) => exceeded,
                     },
@@ -219,7 +235,7 @@ impl Connection {
                 // Yield periodically, because commands that never wait would otherwise starve other clients
                 // on this thread.
                 tokio::task::consume_budget().await;
-                self.client.record_command_stats(*command, &reply);
+                self.client_context.record_command_stats(*command, &reply);
                 replies.push(reply);
             }
             commands = rest;
@@ -245,16 +261,16 @@ impl Connection {
     ) -> CommandResult<Option<Vec<Reply>>> {
         let commands = commands
             .iter()
-            .filter(|(command, _)| matches!(command.kind, CommandKind::Keys(_) | CommandKind::Eval));
+            .filter(|(command, _)| matches!(command.kind, CommandKind::KeyCommand(_) | CommandKind::Eval));
         let commands: Vec<_> = commands.map(|(command, parts)| (*command, borrow_args(parts))).collect();
         if commands.is_empty() && watched.is_empty() {
             return Ok(Some(Vec::new()));
         }
         let mut names = Vec::new();
-        let mut access = KeyAccess { may_write: false, needs_lookup: false, needs_locks: true };
+        let mut access = KeyAccess { may_write: false, needs_cross_region_lookup: false, needs_locks: true };
         for (command, args) in &commands {
             match &command.kind {
-                CommandKind::Keys(key_command) => {
+                CommandKind::KeyCommand(key_command) => {
                     names.extend(key_command.key_names(args).map(Bytes::copy_from_slice))
                 }
                 _ => names.extend(
@@ -266,53 +282,54 @@ impl Connection {
                 ),
             }
             // Every script is assumed to write, because its commands are not known in advance.
-            access.may_write |=
-                !matches!(&command.kind, CommandKind::Keys(key_command) if !key_command.access.may_write);
+            access.may_write |= !matches!(&command.kind, CommandKind::KeyCommand(key_command) if !key_command.access.may_write);
         }
         self.wait_for_commands_on_keys(&names).await;
-        let client = &self.client;
-        let permit = client.request_permit(audit_name, Role::Read)?;
-        let may_take_long = commands.len() > INLINE_COMMANDS_MAX
+        let client = &self.client_context;
+        let permit = client.acquire_permit(audit_name, Role::Read)?;
+        let may_take_long = commands.len() > SMALL_TRANSACTION_COMMANDS_MAX
             || commands.iter().any(|(command, _)| matches!(command.kind, CommandKind::Eval));
-        let slots = &client.shared.script_slots;
+        let slots = &client.server_state.script_limiter;
         let mut script_slot: Option<ScriptSlot> = None;
-        let mut evaluation = TransactionRunner::new(client, &permit);
+        let mut runner = TransactionRunner::new(client, &permit);
         let mut listings = 0;
         // Each iteration runs the whole transaction. It is repeated after waiting for a script slot, or after
         // fetching a key listing that a script needs.
-        while listings <= LISTINGS_MAX {
+        while listings <= KEY_LISTINGS_PER_TRANSACTION_MAX {
             let mut lacks_slot = false;
             let run = |keys: &mut Transaction<'_>| {
                 if !may_take_long {
-                    return evaluation.run_commands(keys, &commands);
+                    return runner.run_commands(keys, &commands);
                 }
                 // The slot is kept if the run must be repeated with more keys. Otherwise, it is released
                 // before the commit.
-                script_slot = script_slot.take().or_else(|| slots.try_acquire(client.user()));
+                script_slot = script_slot.take().or_else(|| slots.try_acquire_slot(client.user_name()));
                 lacks_slot = script_slot.is_none();
                 let mut replies = Err(Reply::Nil);
                 if !lacks_slot {
                     client
-                        .shared
+                        .server_state
                         .env
                         .spawn
-                        .compute(&mut || replies = evaluation.run_commands(keys, &commands));
+                        .run_cpu_bound(&mut || replies = runner.run_commands(keys, &commands));
                 }
-                script_slot.take_if(|_| keys.has_all_keys());
+                script_slot.take_if(|_| keys.are_all_used_keys_loaded());
                 replies
             };
             let outcome = client.run_transaction(&permit, names.clone(), (access, None), watched, run).await;
             if lacks_slot {
                 // Nothing has run and the keys are unlocked again, so waiting for a slot blocks no other
                 // transaction.
-                script_slot = Some(slots.acquire(client.user()).await?);
-            } else if evaluation.fetch_missing_listing().await? {
+                script_slot = Some(slots.acquire_slot(client.user_name()).await?);
+            } else if runner.fetch_missing_key_listing().await? {
                 listings += 1;
             } else {
-                evaluation.finish(matches!(outcome, Ok(Some(_))));
+                runner.finish_transaction(matches!(outcome, Ok(Some(_))));
                 return outcome;
             }
         }
-        error(format!("ERR a script may call KEYS, SCAN and DBSIZE at most {LISTINGS_MAX} times"))
+        error(format!(
+            "ERR a script may call KEYS, SCAN and DBSIZE at most {KEY_LISTINGS_PER_TRANSACTION_MAX} times"
+        ))
     }
 }

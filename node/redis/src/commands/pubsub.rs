@@ -6,8 +6,10 @@ use sojourn_service::access::Role;
 use sojourn_service::service::Permit;
 
 use super::Command;
-use super::arguments::{count_reply, escape_for_error, uppercase_keyword, wrong_arity_error};
-use crate::channels::{CHANNEL_NAME_BYTES_MAX, Message, Subscriber, SubscriptionKind, key_event_database};
+use super::arguments::{count_to_reply, escape_for_error, uppercase_keyword, wrong_arity_error};
+use crate::channels::{
+    CHANNEL_NAME_BYTES_MAX, PubSubMessage, Subscriber, SubscriptionKind, parse_event_channel_database,
+};
 use crate::client::ClientContext;
 use crate::connection::Connection;
 use crate::error::{CommandResult, error};
@@ -15,7 +17,7 @@ use crate::protocol::Reply;
 
 /// The commands that a RESP2 client may send while it is subscribed, in addition to `PING` and the
 /// subscription commands.
-const ALLOWED_WHILE_SUBSCRIBED: [&str; 3] = ["quit", "reset", "hello"];
+const COMMANDS_ALLOWED_WHILE_SUBSCRIBED: [&str; 3] = ["quit", "reset", "hello"];
 
 impl Connection {
     /// Runs `command` if it subscribes or unsubscribes. While a RESP2 connection is subscribed, this method
@@ -27,30 +29,35 @@ impl Connection {
         names: &[Bytes],
     ) -> Option<Vec<Reply>> {
         let (kind, is_subscribe) = match command.name {
-            _ if self.multi.is_open() => return None,
+            _ if self.multi_state.is_in_multi_block() => return None,
             "subscribe" => (SubscriptionKind::Channel, true),
             "psubscribe" => (SubscriptionKind::Pattern, true),
             "unsubscribe" => (SubscriptionKind::Channel, false),
             "punsubscribe" => (SubscriptionKind::Pattern, false),
             "ping" if self.is_in_subscribed_mode() => {
                 let message = names.first().cloned().unwrap_or_default();
-                return Some(vec![Reply::Array(vec![Reply::bulk("pong"), Reply::Bulk(message)])]);
+                return Some(vec![Reply::Array(vec![Reply::bulk("pong"), Reply::BulkString(message)])]);
             }
-            name if self.is_in_subscribed_mode() && !ALLOWED_WHILE_SUBSCRIBED.contains(&name) => {
+            name if self.is_in_subscribed_mode() && !COMMANDS_ALLOWED_WHILE_SUBSCRIBED.contains(&name) => {
                 let allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
                 return Some(vec![Reply::Error(format!("ERR Can't execute '{name}': {allowed}"))]);
             }
             _ => return None,
         };
-        let channels = &self.client.shared.channels;
+        let channels = &self.client_context.server_state.pubsub_broker;
         if !is_subscribe {
             return Some(channels.unsubscribe(&mut self.subscriber, kind, names));
         }
-        if let Err(denied) = self.client.authorize_subscription(command, names) {
+        if let Err(denied) = self.client_context.authorize_subscription(command, names) {
             return Some(vec![denied]);
         }
-        let create =
-            || Subscriber::new(self.id, self.client.caller.clone(), self.client.buffer_account.clone());
+        let create = || {
+            Subscriber::new(
+                self.id,
+                self.client_context.caller.clone(),
+                self.client_context.buffer_account.clone(),
+            )
+        };
         let subscribe = |name| channels.subscribe(&mut self.subscriber, create, kind, name);
         Some(names.iter().map(subscribe).map(|result| result.unwrap_or_else(|rejected| rejected)).collect())
     }
@@ -63,10 +70,13 @@ impl ClientContext {
         // Sentinel clients subscribe to events such as `+switch-master` even as read-only users, so only the
         // rate limit applies.
         if names.iter().all(|name| name.starts_with(b"+") || name.starts_with(b"-")) {
-            return Ok(self.caller.throttle()?);
+            return Ok(self.caller.check_rate_limit()?);
         }
-        let granted =
-            self.shared.namespaces.iter().find(|namespace| self.caller.has_role(Role::App, namespace));
+        let granted = self
+            .server_state
+            .namespace_by_database
+            .iter()
+            .find(|namespace| self.caller.has_role(Role::App, namespace));
         Permit::acquire(
             &self.caller,
             command.audit_name(),
@@ -81,19 +91,23 @@ impl ClientContext {
     /// A message normally belongs to the selected database's namespace. A message on a keyspace notification
     /// channel belongs to the database in the channel name instead. Publishing it then requires access to
     /// that database, so other tenants cannot forge its notifications.
-    pub(super) fn build_message(&self, channel: Bytes, payload: Bytes) -> CommandResult<Message> {
-        let event_namespace =
-            key_event_database(&channel).and_then(|database| self.shared.namespaces.get(database));
-        let message = Message {
+    pub(super) fn build_pubsub_message(
+        &self,
+        channel: Bytes,
+        payload: Bytes,
+    ) -> CommandResult<PubSubMessage> {
+        let event_namespace = parse_event_channel_database(&channel)
+            .and_then(|database| self.server_state.namespace_by_database.get(database));
+        let message = PubSubMessage {
             namespace: event_namespace.map_or(self.namespace(), String::as_str).to_owned(),
             channel,
             payload,
         };
-        if !message.is_within_limits() {
+        if !message.is_within_size_limits() {
             return error(format!(
                 "ERR a message and its channel name may have at most {} bytes together, and the name at most \
                  {CHANNEL_NAME_BYTES_MAX}",
-                Broadcast::BYTES_MAX
+                Broadcast::MESSAGE_BYTES_MAX
             ));
         }
         Ok(message)
@@ -101,20 +115,23 @@ impl ClientContext {
 
     /// Runs `PUBLISH` or `PUBSUB`. `parts` contains the arguments without the command name.
     pub(crate) fn run_pubsub_command(&self, command: Command, parts: &[Bytes]) -> CommandResult {
-        let channels = &self.shared.channels;
+        let channels = &self.server_state.pubsub_broker;
         if let ("publish", [channel, payload]) = (command.name, parts) {
-            let message = self.build_message(channel.clone(), payload.clone())?;
+            let message = self.build_pubsub_message(channel.clone(), payload.clone())?;
             Permit::acquire(&self.caller, command.audit_name(), Role::App, &message.namespace)?;
-            return Ok(count_reply(channels.publish(message)));
+            return Ok(count_to_reply(channels.publish(message)));
         }
-        self.request_permit(command.audit_name(), Role::App)?;
+        self.acquire_permit(command.audit_name(), Role::App)?;
         let namespace = self.namespace();
         match parts {
             [action, names @ ..] => match uppercase_keyword(action).as_ref() {
-                "NUMPAT" => Ok(count_reply(channels.count_patterns(namespace))),
+                "NUMPAT" => Ok(count_to_reply(channels.count_patterns(namespace))),
                 "NUMSUB" => {
                     let name_and_count = |name: &Bytes| {
-                        [Reply::Bulk(name.clone()), count_reply(channels.count_subscribers(namespace, name))]
+                        [
+                            Reply::BulkString(name.clone()),
+                            count_to_reply(channels.count_subscribers(namespace, name)),
+                        ]
                     };
                     Ok(Reply::Array(names.iter().flat_map(name_and_count).collect()))
                 }

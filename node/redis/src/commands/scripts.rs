@@ -9,18 +9,20 @@ use bytes::Bytes;
 use sojourn_service::access::Role;
 use sojourn_service::service::Permit;
 
-use super::arguments::{count_reply, escape_for_error, parse_integer, uppercase_keyword, wrong_arity_error};
+use super::arguments::{
+    count_to_reply, escape_for_error, parse_integer, uppercase_keyword, wrong_arity_error,
+};
 use super::server::run_stateless_command;
 use super::{Args, Command, CommandKind, KeyCommand, KeyCommandReply, borrow_args};
-use crate::channels::Message;
+use crate::channels::PubSubMessage;
 use crate::client::ClientContext;
 use crate::error::{CommandResult, error};
-use crate::keyspace::{Transaction, check_reply_bytes};
+use crate::keyspace::{Transaction, check_reply_size};
 use crate::protocol::Reply;
-use crate::script::{self, Deadline, RUN_TIME_MAX, ScriptInvocation};
+use crate::script::{self, Deadline, ScriptInvocation, TRANSACTION_RUN_TIME_MAX};
 
 /// The maximum total size of the messages that one transaction's scripts may publish, in bytes.
-const PUBLISHED_BYTES_MAX: usize = 16 << 20;
+const PUBLISHED_BYTES_PER_TRANSACTION_MAX: usize = 16 << 20;
 
 /// Runs the commands and scripts of one transaction. A transaction may run several times before it commits,
 /// so the runner keeps the remaining time budget and the fetched key listings between runs.
@@ -29,15 +31,15 @@ pub(crate) struct TransactionRunner<'a> {
     permit: &'a Permit<'a>,
     /// The arguments and the reply of each `KEYS`, `SCAN` or `DBSIZE` call that a script has made. A script
     /// cannot wait for such a reply, so the reply is fetched between two runs of the transaction.
-    fetched_listings: Vec<(Vec<Bytes>, Reply)>,
-    missing_listing: Option<(Command, Vec<Bytes>)>,
+    fetched_key_listings: Vec<(Vec<Bytes>, Reply)>,
+    key_listing_to_fetch: Option<(Command, Vec<Bytes>)>,
     /// The messages that scripts have published. They are sent only after the commit.
-    pending_messages: Vec<Message>,
-    message_bytes: usize,
+    messages_to_publish: Vec<PubSubMessage>,
+    bytes_to_publish: usize,
     /// The number of scripts in the current run of the transaction, plus the number of commands that they
     /// have called. Each of them counts against the client's rate limit.
     script_command_count: u64,
-    time_left: Duration,
+    run_time_left: Duration,
 }
 
 /// Splits the arguments of `EVAL` or `EVALSHA` into `KEYS` and `ARGV`.
@@ -55,12 +57,12 @@ impl<'a> TransactionRunner<'a> {
         Self {
             client,
             permit,
-            fetched_listings: Vec::new(),
-            missing_listing: None,
-            pending_messages: Vec::new(),
-            message_bytes: 0,
+            fetched_key_listings: Vec::new(),
+            key_listing_to_fetch: None,
+            messages_to_publish: Vec::new(),
+            bytes_to_publish: 0,
             script_command_count: 0,
-            time_left: RUN_TIME_MAX,
+            run_time_left: TRANSACTION_RUN_TIME_MAX,
         }
     }
 
@@ -72,51 +74,51 @@ impl<'a> TransactionRunner<'a> {
         keys: &mut Transaction<'_>,
         commands: &[(Command, Vec<&[u8]>)],
     ) -> CommandResult<Vec<Reply>> {
-        self.missing_listing = None;
-        self.pending_messages.clear();
-        self.message_bytes = 0;
+        self.key_listing_to_fetch = None;
+        self.messages_to_publish.clear();
+        self.bytes_to_publish = 0;
         self.script_command_count = 0;
-        let clock = self.client.shared.env.clock.clone();
-        let deadline = Deadline { expires_at: clock.monotonic() + self.time_left, clock };
+        let clock = self.client.server_state.env.clock.clone();
+        let deadline = Deadline { expires_at: clock.monotonic() + self.run_time_left, clock };
         let run = |(command, args): &(Command, Vec<&[u8]>)| {
-            deadline.check().or_else(|exceeded| error(format!("ERR {exceeded}")))?;
+            deadline.check_not_expired().or_else(|exceeded| error(format!("ERR {exceeded}")))?;
             keys.run_and_charge_reply(|keys| match &command.kind {
-                CommandKind::Keys(key_command) => self.run_key_command(keys, key_command, args),
-                _ => self.eval(keys, *command, args, &deadline),
+                CommandKind::KeyCommand(key_command) => self.run_key_command(keys, key_command, args),
+                _ => self.run_eval_command(keys, *command, args, &deadline),
             })
         };
         let replies = commands.iter().map(run).collect();
         // All reruns share one time budget. Only the time spent running counts against it.
-        self.time_left = deadline.time_left();
+        self.run_time_left = deadline.time_left();
         // The error only prevents the commit. The caller fetches the listing and reruns, so the client never
         // sees this error.
-        if self.needs_listing() { Err(Reply::Nil) } else { replies }
+        if self.needs_key_listing() { Err(Reply::Nil) } else { replies }
     }
 
-    fn needs_listing(&self) -> bool {
-        self.missing_listing.is_some()
+    fn needs_key_listing(&self) -> bool {
+        self.key_listing_to_fetch.is_some()
     }
 
     /// Runs the `KEYS`, `SCAN` or `DBSIZE` command that a script called during the last run of the
     /// transaction, and stores the reply for the next run. Returns `false` if no script is waiting for such a
     /// reply.
-    pub(super) async fn fetch_missing_listing(&mut self) -> CommandResult<bool> {
-        let Some((command, parts)) = self.missing_listing.take() else { return Ok(false) };
+    pub(super) async fn fetch_missing_key_listing(&mut self) -> CommandResult<bool> {
+        let Some((command, parts)) = self.key_listing_to_fetch.take() else { return Ok(false) };
         let reply = self.client.run_database_command(command.spec().name, &borrow_args(&parts)).await;
-        self.fetched_listings.push((parts, reply.unwrap_or_else(|error| error)));
+        self.fetched_key_listings.push((parts, reply.unwrap_or_else(|error| error)));
         let bytes = |(parts, reply): &(Vec<Bytes>, Reply)| {
             parts.iter().map(Bytes::len).sum::<usize>() + reply.memory_bytes()
         };
-        check_reply_bytes(self.fetched_listings.iter().map(bytes).sum()).map(|()| true)
+        check_reply_size(self.fetched_key_listings.iter().map(bytes).sum()).map(|()| true)
     }
 
     /// Counts the commands that scripts called in the transaction's final run against the client's rate
     /// limit. If the transaction was committed, also publishes the scripts' pub/sub messages.
-    pub(super) fn finish(self, is_committed: bool) {
+    pub(super) fn finish_transaction(self, is_committed: bool) {
         // The permit has already counted one command.
-        self.permit.caller().charge_requests(self.script_command_count.saturating_sub(1));
-        for message in self.pending_messages.into_iter().filter(|_| is_committed) {
-            self.client.shared.channels.publish(message);
+        self.permit.caller().charge_rate_limit(self.script_command_count.saturating_sub(1));
+        for message in self.messages_to_publish.into_iter().filter(|_| is_committed) {
+            self.client.server_state.pubsub_broker.publish(message);
         }
     }
 
@@ -131,29 +133,30 @@ impl<'a> TransactionRunner<'a> {
         if let Err(denied) = self.permit.require_role(key_command.required_role()) {
             return Ok(denied.into());
         }
-        let string_len =
-            |keys: &mut Transaction<'_>| keys.key(args[1]).as_string().ok().flatten().map_or(0, <[u8]>::len);
+        let string_len = |keys: &mut Transaction<'_>| {
+            keys.key_mut(args[1]).as_string().ok().flatten().map_or(0, <[u8]>::len)
+        };
         let argument_bytes = args.iter().map(|part| part.len() + size_of::<Bytes>()).sum();
-        keys.charge_input(argument_bytes)?;
+        keys.charge_input_bytes(argument_bytes)?;
         let len_before = string_len(keys);
         let reply = key_command.run(keys, args).map_or_else(|error| error, KeyCommandReply::into_reply);
         // Short arguments can create a large string, for example with `SETRANGE`, so growth beyond the
         // argument size is charged too.
         let growth = string_len(keys).saturating_sub(len_before);
-        keys.charge_input(growth.saturating_sub(argument_bytes))?;
+        keys.charge_input_bytes(growth.saturating_sub(argument_bytes))?;
         Ok(reply)
     }
 
     /// Runs `EVAL` or `EVALSHA`. If the script raises an error, returns `Ok` with an error reply. `Err` means
     /// that the script exceeded a resource limit, so the transaction must not be committed.
-    fn eval(
+    fn run_eval_command(
         &mut self,
         keys: &mut Transaction<'_>,
         command: Command,
         args: Args<'_>,
         deadline: &Deadline,
     ) -> CommandResult {
-        let scripts = &self.client.shared.script_cache;
+        let scripts = &self.client.server_state.script_cache;
         let is_hash = command.name == "evalsha";
         let unknown = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned());
         if is_hash && args[1].len() != 40 {
@@ -169,10 +172,10 @@ impl<'a> TransactionRunner<'a> {
         self.script_command_count += 1;
         let mut call =
             |args: &[&[u8]]| self.run_command_from_script(keys, args).unwrap_or_else(|error| error);
-        let reply = script::run(&script, deadline, &mut call)?;
+        let reply = script::run_script(&script, deadline, &mut call)?;
         // Check the input limit again, because the script may have caught the error of a command that
         // exceeded it.
-        keys.charge_input(0)?;
+        keys.charge_input_bytes(0)?;
         // A script that raised an error is still cached, provided that it compiles.
         if !is_hash && (!matches!(reply, Reply::Error(_)) || script::check_syntax(&text).is_ok()) {
             scripts.insert(&text);
@@ -185,33 +188,35 @@ impl<'a> TransactionRunner<'a> {
         self.script_command_count += 1;
         let command = match Command::parse(args) {
             Ok(command) => command,
-            Err(_) if args.first().is_some_and(|name| Command::find(name).is_some()) => {
+            Err(_) if args.first().is_some_and(|name| Command::find_by_name(name).is_some()) => {
                 return error("ERR Wrong number of args calling Redis command from script");
             }
             Err(_) => return error("ERR Unknown Redis command called from script"),
         };
         let owned_args = || args.iter().map(|part| Bytes::copy_from_slice(part)).collect::<Vec<_>>();
         match (&command.kind, command.name) {
-            (CommandKind::Keys(key_command), _) => self.run_key_command(keys, key_command, args),
+            (CommandKind::KeyCommand(key_command), _) => self.run_key_command(keys, key_command, args),
             (_, "publish") => {
                 let message = self
                     .client
-                    .build_message(Bytes::copy_from_slice(args[1]), Bytes::copy_from_slice(args[2]))?;
+                    .build_pubsub_message(Bytes::copy_from_slice(args[1]), Bytes::copy_from_slice(args[2]))?;
                 self.permit.caller().require_role("PUBLISH", Role::App, &message.namespace)?;
-                if self.message_bytes + message.size_bytes() > PUBLISHED_BYTES_MAX {
-                    return error(format!("ERR a script may publish at most {PUBLISHED_BYTES_MAX} bytes"));
+                if self.bytes_to_publish + message.size_bytes() > PUBLISHED_BYTES_PER_TRANSACTION_MAX {
+                    return error(format!(
+                        "ERR a script may publish at most {PUBLISHED_BYTES_PER_TRANSACTION_MAX} bytes"
+                    ));
                 }
-                self.message_bytes += message.size_bytes();
-                let receivers = self.client.shared.channels.count_receivers(&message);
-                self.pending_messages.push(message);
-                Ok(count_reply(receivers))
+                self.bytes_to_publish += message.size_bytes();
+                let receivers = self.client.server_state.pubsub_broker.count_receivers(&message);
+                self.messages_to_publish.push(message);
+                Ok(count_to_reply(receivers))
             }
             (_, "pubsub") => self.client.run_pubsub_command(command, &owned_args()[1..]),
             (_, "keys" | "scan" | "dbsize") => {
-                match self.fetched_listings.iter().find(|(parts, _)| parts == args) {
+                match self.fetched_key_listings.iter().find(|(parts, _)| parts == args) {
                     Some((_, reply)) => Ok(reply.clone()),
                     None => {
-                        self.missing_listing.get_or_insert_with(|| (command, owned_args()));
+                        self.key_listing_to_fetch.get_or_insert_with(|| (command, owned_args()));
                         error("ERR the script will be rerun once the result of this command is available")
                     }
                 }
@@ -225,16 +230,16 @@ impl<'a> TransactionRunner<'a> {
 impl ClientContext {
     /// Runs `SCRIPT LOAD`, `SCRIPT EXISTS` or `SCRIPT FLUSH`.
     pub(super) async fn run_script_cache_command(&self, args: Args<'_>) -> CommandResult {
-        let scripts = &self.shared.script_cache;
+        let scripts = &self.server_state.script_cache;
         let action = uppercase_keyword(args[1]);
-        self.request_permit("SCRIPT", if action == "FLUSH" { Role::App } else { Role::Read })?;
+        self.acquire_permit("SCRIPT", if action == "FLUSH" { Role::App } else { Role::Read })?;
         match (action.as_ref(), &args[2..]) {
             ("LOAD", [text]) => {
                 // Compiling can be slow and cannot be interrupted, so it needs a slot like running a script
                 // does.
-                let _slot = self.shared.script_slots.acquire(self.user()).await?;
+                let _slot = self.server_state.script_limiter.acquire_slot(self.user_name()).await?;
                 let mut checked = Ok(());
-                self.shared.env.spawn.compute(&mut || checked = script::check_syntax(text));
+                self.server_state.env.spawn.run_cpu_bound(&mut || checked = script::check_syntax(text));
                 checked?;
                 Ok(Reply::bulk(scripts.insert(&Bytes::copy_from_slice(text))))
             }

@@ -13,7 +13,7 @@ use crate::protocol::Reply;
 
 impl Connection {
     pub(super) fn run_sentinel_command(&self, action: &[u8], arguments: &[Bytes]) -> CommandResult {
-        let shared = &self.client.shared;
+        let shared = &self.client_context.server_state;
         shared.check_ready()?;
         let master_name = &shared.config.sentinel_master_name;
         let advertised = HostPort::parse(&shared.config.advertise);

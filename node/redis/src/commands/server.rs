@@ -8,7 +8,7 @@ use sojourn_config::RedisConfig;
 
 use super::arguments::{escape_for_error, parse_integer, uppercase_keyword, wrong_arity_error};
 use super::introspection;
-use crate::channels::{GLOB_STEPS_MAX, glob_matches};
+use crate::channels::{GLOB_MATCH_STEPS_MAX, glob_matches};
 use crate::client::DATABASE_COUNT;
 use crate::connection::Connection;
 use crate::error::{CommandResult, SYNTAX_ERROR, error};
@@ -28,7 +28,7 @@ impl Connection {
     pub(crate) async fn run_connection_command(&mut self, name: &str, parts: &[Bytes]) -> CommandResult {
         // Health checks use `PING` and `ROLE`, so both must fail while the node is not ready.
         if matches!(name, "ping" | "role") {
-            self.client.shared.check_ready()?;
+            self.client_context.server_state.check_ready()?;
         }
         match (name, parts) {
             ("quit", _) => {
@@ -36,17 +36,17 @@ impl Connection {
                 Ok(Reply::OK)
             }
             ("reset", _) => {
-                self.reset();
+                self.reset_client_state();
                 Ok(Reply::simple_string("RESET"))
             }
             ("unwatch", _) => {
-                self.multi.unwatch();
+                self.multi_state.unwatch_all_keys();
                 Ok(Reply::OK)
             }
             ("auth", [password]) => self.log_in(b"default", password).await,
             ("auth", [user, password]) => self.log_in(user, password).await,
-            ("hello", _) => self.hello(parts).await,
-            ("select", [database]) => self.select(database),
+            ("hello", _) => self.run_hello_command(parts).await,
+            ("select", [database]) => self.select_database(database),
             ("role", _) => {
                 Ok(Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())]))
             }
@@ -54,7 +54,7 @@ impl Connection {
             ("sentinel", [action, rest @ ..]) => self.run_sentinel_command(action, rest),
             ("command", _) => introspection::run_command_introspection(parts),
             ("config", [action, names @ ..]) if uppercase_keyword(action) == "GET" => {
-                Ok(config_get_reply(&self.client.shared.config, names))
+                Ok(config_get_reply(&self.client_context.server_state.config, names))
             }
             // Keyspace notifications are always enabled, so the value is accepted and ignored.
             ("config", [action, name, _])
@@ -64,13 +64,13 @@ impl Connection {
                 Ok(Reply::OK)
             }
             ("config", [action, ..]) => error(unknown_subcommand_message("CONFIG", action)),
-            _ => run_stateless_command(name, parts, self.client.shared.env.clock.wall_ms())
+            _ => run_stateless_command(name, parts, self.client_context.server_state.env.clock.wall_ms())
                 .unwrap_or_else(|| error(SYNTAX_ERROR)),
         }
     }
 
     /// Runs `HELLO [version [AUTH user password] [SETNAME name]]`.
-    async fn hello(&mut self, parts: &[Bytes]) -> CommandResult {
+    async fn run_hello_command(&mut self, parts: &[Bytes]) -> CommandResult {
         let version = match parts.first().map(|version| &**version) {
             None => self.protocol_version,
             Some(b"2") => ProtocolVersion::Resp2,
@@ -85,7 +85,7 @@ impl Connection {
                     after
                 }
                 ("SETNAME", [name, after @ ..]) => {
-                    self.set_name(name)?;
+                    self.set_client_name(name)?;
                     after
                 }
                 _ => return error(SYNTAX_ERROR),
@@ -110,10 +110,10 @@ impl Connection {
         Ok(Reply::Map(properties.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect()))
     }
 
-    fn select(&mut self, database: &[u8]) -> CommandResult {
+    fn select_database(&mut self, database: &[u8]) -> CommandResult {
         match u32::try_from(parse_integer(database)?) {
             Ok(database) if database < DATABASE_COUNT => {
-                self.client = Arc::new(self.client.in_database(database));
+                self.client_context = Arc::new(self.client_context.with_database(database));
                 Ok(Reply::OK)
             }
             _ => error("ERR DB index is out of range"),
@@ -122,9 +122,9 @@ impl Connection {
 
     fn run_client_command(&mut self, action: &str, parts: &[Bytes]) -> CommandResult {
         match (action, parts) {
-            ("SETNAME", [name]) => self.set_name(name),
+            ("SETNAME", [name]) => self.set_client_name(name),
             ("GETNAME", []) if self.client_name.is_empty() => Ok(Reply::Nil),
-            ("GETNAME", []) => Ok(Reply::Bulk(self.client_name.clone())),
+            ("GETNAME", []) => Ok(Reply::BulkString(self.client_name.clone())),
             ("ID", []) => Ok(Reply::Integer(self.id)),
             ("SETINFO", [_, _]) => Ok(Reply::OK),
             // Clients treat an error from any other subcommand as a missing feature.
@@ -132,7 +132,7 @@ impl Connection {
         }
     }
 
-    fn set_name(&mut self, name: &Bytes) -> CommandResult {
+    fn set_client_name(&mut self, name: &Bytes) -> CommandResult {
         if !name.iter().all(u8::is_ascii_graphic) {
             return error("ERR Client names cannot contain spaces, newlines or special characters.");
         }
@@ -155,7 +155,7 @@ fn config_get_reply(config: &RedisConfig, patterns: &[Bytes]) -> Reply {
         ("notify-keyspace-events", "gxKE".to_owned()),
     ];
     let patterns: Vec<_> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
-    let mut steps_left = GLOB_STEPS_MAX;
+    let mut steps_left = GLOB_MATCH_STEPS_MAX;
     let matching = settings.into_iter().filter(|(name, _)| {
         patterns.iter().any(|pattern| glob_matches(pattern, name.as_bytes(), &mut steps_left) == Some(true))
     });
@@ -171,7 +171,7 @@ fn unknown_subcommand_message(command: &str, action: &[u8]) -> String {
 pub(super) fn run_stateless_command(name: &str, parts: &[Bytes], now_ms: u64) -> Option<CommandResult> {
     Some(match (name, parts) {
         ("ping", []) => Ok(Reply::simple_string("PONG")),
-        ("ping" | "echo", [message]) => Ok(Reply::Bulk(message.clone())),
+        ("ping" | "echo", [message]) => Ok(Reply::BulkString(message.clone())),
         ("ping", _) => wrong_arity_error(name),
         ("time", _) => {
             let time = [now_ms / 1_000, now_ms % 1_000 * 1_000];

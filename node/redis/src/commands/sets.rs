@@ -7,31 +7,33 @@ use crate::keyspace::{SetMembers, Transaction};
 use crate::protocol::Reply;
 
 pub(super) fn sadd<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(keys.key(args[1]).add_members(&args[2..])?.into())
+    Ok(keys.key_mut(args[1]).add_set_members(&args[2..])?.into())
 }
 
 pub(super) fn srem<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    let key = keys.key(args[1]);
+    let key = keys.key_mut(args[1]);
     // Fails with `WRONGTYPE` if the key is not a set.
     key.as_set()?;
-    Ok(key.remove_entries(&args[2..]).into())
+    Ok(key.remove_fields_or_members(&args[2..]).into())
 }
 
 pub(super) fn smembers<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(Reply::Set(keys.key(args[1]).as_set()?.into_iter().flatten().cloned().map(Reply::Bulk).collect())
-        .into())
+    Ok(Reply::Set(
+        keys.key_mut(args[1]).as_set()?.into_iter().flatten().cloned().map(Reply::BulkString).collect(),
+    )
+    .into())
 }
 
 pub(super) fn sismember<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(keys.key(args[1]).as_set()?.is_some_and(|members| members.contains(args[2])).into())
+    Ok(keys.key_mut(args[1]).as_set()?.is_some_and(|members| members.contains(args[2])).into())
 }
 
 pub(super) fn smismember<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    let members = keys.key(args[1]).as_set()?;
+    let members = keys.key_mut(args[1]).as_set()?;
     let is_member = |member: &&[u8]| Reply::Integer(members.is_some_and(|all| all.contains(*member)).into());
     Ok(Reply::Array(args[2..].iter().map(is_member).collect()).into())
 }
 
 pub(super) fn scard<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(keys.key(args[1]).as_set()?.map_or(0, SetMembers::len).into())
+    Ok(keys.key_mut(args[1]).as_set()?.map_or(0, SetMembers::len).into())
 }

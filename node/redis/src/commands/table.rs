@@ -9,73 +9,76 @@ use std::sync::LazyLock;
 use sojourn_service::access::Role;
 use sojourn_service::service::keys::KeyAccess;
 
-use self::KeyPositions::{All, First, Pairs};
+use self::KeyPositions::{AllArguments, FirstArgument, KeyValuePairs};
 use super::arguments::{escape_for_error, wrong_arity_error};
 use super::{Args, KeyCommandResult, hashes, keys, sets, strings};
 use crate::error::{CommandResult, error};
 use crate::keyspace::Transaction;
 
-const READ: KeyAccess = KeyAccess { may_write: false, needs_lookup: true, needs_locks: false };
-const WRITE: KeyAccess = KeyAccess { may_write: true, needs_lookup: false, needs_locks: false };
-const READ_WRITE: KeyAccess = KeyAccess { may_write: true, needs_lookup: true, needs_locks: false };
+const READ_ACCESS: KeyAccess =
+    KeyAccess { may_write: false, needs_cross_region_lookup: true, needs_locks: false };
+const WRITE_ACCESS: KeyAccess =
+    KeyAccess { may_write: true, needs_cross_region_lookup: false, needs_locks: false };
+const READ_WRITE_ACCESS: KeyAccess =
+    KeyAccess { may_write: true, needs_cross_region_lookup: true, needs_locks: false };
 
 /// All supported commands. The table is searched linearly, so the commands that session libraries send most
 /// often come first.
 pub(crate) static COMMANDS: &[CommandSpec] = &[
-    key_command_spec("get", 2, READ, First, strings::get),
-    key_command_spec("set", -3, WRITE, First, strings::set),
-    key_command_spec("expire", -3, WRITE, First, keys::expire),
-    key_command_spec("setex", 4, WRITE, First, strings::setex),
-    key_command_spec("del", -2, WRITE, All, keys::del),
-    key_command_spec("exists", -2, READ, All, keys::exists),
-    key_command_spec("hgetall", 2, READ, First, hashes::hgetall),
-    key_command_spec("psetex", 4, WRITE, First, strings::psetex),
-    key_command_spec("setnx", 3, WRITE, First, strings::setnx),
-    key_command_spec("getset", 3, WRITE, First, strings::getset),
-    key_command_spec("getdel", 2, READ_WRITE, First, strings::getdel),
-    key_command_spec("getex", -2, READ_WRITE, First, strings::getex),
-    key_command_spec("mget", -2, READ, All, strings::mget),
-    key_command_spec("mset", -3, WRITE, Pairs, strings::mset),
-    key_command_spec("msetnx", -3, WRITE, Pairs, strings::msetnx),
-    key_command_spec("strlen", 2, READ, First, strings::strlen),
-    key_command_spec("append", 3, WRITE, First, strings::append),
-    key_command_spec("getrange", 4, READ, First, strings::getrange),
-    key_command_spec("setrange", 4, WRITE, First, strings::setrange),
-    key_command_spec("incr", 2, WRITE, First, strings::incr),
-    key_command_spec("decr", 2, WRITE, First, strings::decr),
-    key_command_spec("incrby", 3, WRITE, First, strings::incrby),
-    key_command_spec("decrby", 3, WRITE, First, strings::decrby),
-    key_command_spec("hset", -4, WRITE, First, hashes::hset),
-    key_command_spec("hmset", -4, WRITE, First, hashes::hmset),
-    key_command_spec("hsetnx", 4, WRITE, First, hashes::hsetnx),
-    key_command_spec("hincrby", 4, WRITE, First, hashes::hincrby),
-    key_command_spec("hdel", -3, WRITE, First, hashes::hdel),
-    key_command_spec("hget", 3, READ, First, hashes::hget),
-    key_command_spec("hmget", -3, READ, First, hashes::hmget),
-    key_command_spec("hexists", 3, READ, First, hashes::hexists),
-    key_command_spec("hstrlen", 3, READ, First, hashes::hstrlen),
-    key_command_spec("hlen", 2, READ, First, hashes::hlen),
-    key_command_spec("hkeys", 2, READ, First, hashes::hkeys),
-    key_command_spec("hvals", 2, READ, First, hashes::hvals),
-    key_command_spec("sadd", -3, WRITE, First, sets::sadd),
-    key_command_spec("srem", -3, WRITE, First, sets::srem),
-    key_command_spec("smembers", 2, READ, First, sets::smembers),
-    key_command_spec("sismember", 3, READ, First, sets::sismember),
-    key_command_spec("smismember", -3, READ, First, sets::smismember),
-    key_command_spec("scard", 2, READ, First, sets::scard),
-    key_command_spec("unlink", -2, WRITE, All, keys::del),
-    key_command_spec("touch", -2, READ, All, keys::exists),
-    key_command_spec("type", 2, READ, First, keys::type_name),
-    key_command_spec("pexpire", -3, WRITE, First, keys::pexpire),
-    key_command_spec("expireat", -3, WRITE, First, keys::expireat),
-    key_command_spec("pexpireat", -3, WRITE, First, keys::pexpireat),
-    key_command_spec("persist", 2, WRITE, First, keys::persist),
-    key_command_spec("ttl", 2, READ, First, keys::ttl),
-    key_command_spec("pttl", 2, READ, First, keys::pttl),
-    key_command_spec("expiretime", 2, READ, First, keys::expiretime),
-    key_command_spec("pexpiretime", 2, READ, First, keys::pexpiretime),
-    key_command_spec("rename", 3, WRITE, All, keys::rename),
-    key_command_spec("renamenx", 3, WRITE, All, keys::renamenx),
+    key_command_spec("get", 2, READ_ACCESS, FirstArgument, strings::get),
+    key_command_spec("set", -3, WRITE_ACCESS, FirstArgument, strings::set),
+    key_command_spec("expire", -3, WRITE_ACCESS, FirstArgument, keys::expire),
+    key_command_spec("setex", 4, WRITE_ACCESS, FirstArgument, strings::setex),
+    key_command_spec("del", -2, WRITE_ACCESS, AllArguments, keys::del),
+    key_command_spec("exists", -2, READ_ACCESS, AllArguments, keys::exists),
+    key_command_spec("hgetall", 2, READ_ACCESS, FirstArgument, hashes::hgetall),
+    key_command_spec("psetex", 4, WRITE_ACCESS, FirstArgument, strings::psetex),
+    key_command_spec("setnx", 3, WRITE_ACCESS, FirstArgument, strings::setnx),
+    key_command_spec("getset", 3, WRITE_ACCESS, FirstArgument, strings::getset),
+    key_command_spec("getdel", 2, READ_WRITE_ACCESS, FirstArgument, strings::getdel),
+    key_command_spec("getex", -2, READ_WRITE_ACCESS, FirstArgument, strings::getex),
+    key_command_spec("mget", -2, READ_ACCESS, AllArguments, strings::mget),
+    key_command_spec("mset", -3, WRITE_ACCESS, KeyValuePairs, strings::mset),
+    key_command_spec("msetnx", -3, WRITE_ACCESS, KeyValuePairs, strings::msetnx),
+    key_command_spec("strlen", 2, READ_ACCESS, FirstArgument, strings::strlen),
+    key_command_spec("append", 3, WRITE_ACCESS, FirstArgument, strings::append),
+    key_command_spec("getrange", 4, READ_ACCESS, FirstArgument, strings::getrange),
+    key_command_spec("setrange", 4, WRITE_ACCESS, FirstArgument, strings::setrange),
+    key_command_spec("incr", 2, WRITE_ACCESS, FirstArgument, strings::incr),
+    key_command_spec("decr", 2, WRITE_ACCESS, FirstArgument, strings::decr),
+    key_command_spec("incrby", 3, WRITE_ACCESS, FirstArgument, strings::incrby),
+    key_command_spec("decrby", 3, WRITE_ACCESS, FirstArgument, strings::decrby),
+    key_command_spec("hset", -4, WRITE_ACCESS, FirstArgument, hashes::hset),
+    key_command_spec("hmset", -4, WRITE_ACCESS, FirstArgument, hashes::hmset),
+    key_command_spec("hsetnx", 4, WRITE_ACCESS, FirstArgument, hashes::hsetnx),
+    key_command_spec("hincrby", 4, WRITE_ACCESS, FirstArgument, hashes::hincrby),
+    key_command_spec("hdel", -3, WRITE_ACCESS, FirstArgument, hashes::hdel),
+    key_command_spec("hget", 3, READ_ACCESS, FirstArgument, hashes::hget),
+    key_command_spec("hmget", -3, READ_ACCESS, FirstArgument, hashes::hmget),
+    key_command_spec("hexists", 3, READ_ACCESS, FirstArgument, hashes::hexists),
+    key_command_spec("hstrlen", 3, READ_ACCESS, FirstArgument, hashes::hstrlen),
+    key_command_spec("hlen", 2, READ_ACCESS, FirstArgument, hashes::hlen),
+    key_command_spec("hkeys", 2, READ_ACCESS, FirstArgument, hashes::hkeys),
+    key_command_spec("hvals", 2, READ_ACCESS, FirstArgument, hashes::hvals),
+    key_command_spec("sadd", -3, WRITE_ACCESS, FirstArgument, sets::sadd),
+    key_command_spec("srem", -3, WRITE_ACCESS, FirstArgument, sets::srem),
+    key_command_spec("smembers", 2, READ_ACCESS, FirstArgument, sets::smembers),
+    key_command_spec("sismember", 3, READ_ACCESS, FirstArgument, sets::sismember),
+    key_command_spec("smismember", -3, READ_ACCESS, FirstArgument, sets::smismember),
+    key_command_spec("scard", 2, READ_ACCESS, FirstArgument, sets::scard),
+    key_command_spec("unlink", -2, WRITE_ACCESS, AllArguments, keys::del),
+    key_command_spec("touch", -2, READ_ACCESS, AllArguments, keys::exists),
+    key_command_spec("type", 2, READ_ACCESS, FirstArgument, keys::run_type_command),
+    key_command_spec("pexpire", -3, WRITE_ACCESS, FirstArgument, keys::pexpire),
+    key_command_spec("expireat", -3, WRITE_ACCESS, FirstArgument, keys::expireat),
+    key_command_spec("pexpireat", -3, WRITE_ACCESS, FirstArgument, keys::pexpireat),
+    key_command_spec("persist", 2, WRITE_ACCESS, FirstArgument, keys::persist),
+    key_command_spec("ttl", 2, READ_ACCESS, FirstArgument, keys::ttl),
+    key_command_spec("pttl", 2, READ_ACCESS, FirstArgument, keys::pttl),
+    key_command_spec("expiretime", 2, READ_ACCESS, FirstArgument, keys::expiretime),
+    key_command_spec("pexpiretime", 2, READ_ACCESS, FirstArgument, keys::pexpiretime),
+    key_command_spec("rename", 3, WRITE_ACCESS, AllArguments, keys::rename),
+    key_command_spec("renamenx", 3, WRITE_ACCESS, AllArguments, keys::renamenx),
     CommandSpec { name: "eval", arity: -3, kind: CommandKind::Eval },
     CommandSpec { name: "evalsha", arity: -3, kind: CommandKind::Eval },
     CommandSpec { name: "script", arity: -2, kind: CommandKind::Database },
@@ -122,7 +125,7 @@ pub(crate) struct CommandSpec {
 
 pub(crate) enum CommandKind {
     /// A command that reads or writes keys inside a transaction.
-    Keys(KeyCommand),
+    KeyCommand(KeyCommand),
     /// `EVAL` or `EVALSHA`, which runs a script inside a transaction.
     Eval,
     /// A command that operates on a whole database, such as `SCAN`, or on the script cache. It starts only
@@ -142,18 +145,18 @@ pub(crate) enum CommandKind {
 pub(crate) struct KeyCommand {
     pub(crate) access: KeyAccess,
     pub(crate) key_positions: KeyPositions,
-    handler: Handler,
+    handler: KeyCommandHandler,
 }
 
-type Handler = for<'t> fn(&'t mut Transaction<'_>, Args<'_>) -> KeyCommandResult<'t>;
+type KeyCommandHandler = for<'t> fn(&'t mut Transaction<'_>, Args<'_>) -> KeyCommandResult<'t>;
 
 /// The positions of the key names among a command's arguments.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeyPositions {
-    First,
-    All,
+    FirstArgument,
+    AllArguments,
     /// Every second argument is a key, as in `MSET key value key value`.
-    Pairs,
+    KeyValuePairs,
 }
 
 const fn key_command_spec(
@@ -161,59 +164,63 @@ const fn key_command_spec(
     arity: i32,
     access: KeyAccess,
     key_positions: KeyPositions,
-    handler: Handler,
+    handler: KeyCommandHandler,
 ) -> CommandSpec {
-    CommandSpec { name, arity, kind: CommandKind::Keys(KeyCommand { access, key_positions, handler }) }
+    CommandSpec { name, arity, kind: CommandKind::KeyCommand(KeyCommand { access, key_positions, handler }) }
 }
 
 /// A handle to a supported command, which refers to its entry in the command table.
 #[derive(Clone, Copy)]
 pub(crate) struct Command {
     /// The command's index in [`COMMANDS`].
-    pub(crate) index: usize,
+    pub(crate) table_index: usize,
 }
 
 impl Command {
     #[inline]
-    pub(crate) fn find(name: &[u8]) -> Option<Self> {
+    pub(crate) fn find_by_name(name: &[u8]) -> Option<Self> {
         COMMANDS
             .iter()
             .position(|spec| name.eq_ignore_ascii_case(spec.name.as_bytes()))
-            .map(|index| Self { index })
+            .map(|table_index| Self { table_index })
     }
 
     #[inline]
     pub(crate) fn parse(args: Args<'_>) -> CommandResult<Self> {
         let name = args.first().copied().unwrap_or_default();
-        let Some(command) = Self::find(name) else {
+        let Some(command) = Self::find_by_name(name) else {
             // Redis quotes the arguments here. They are omitted because they may contain session IDs.
             return error(format!(
                 "ERR unknown command '{}', with args beginning with: ",
                 escape_for_error(name)
             ));
         };
-        if command.accepts_part_count(args.len()) { Ok(command) } else { wrong_arity_error(command.name) }
+        if command.accepts_argument_count(args.len()) { Ok(command) } else { wrong_arity_error(command.name) }
     }
 
     /// Looks up a command that uses exactly one key. `part_count` is the number of arguments, including the
     /// command name. Returns `None` if the command is unknown, has the wrong number of arguments, or does not
     /// use exactly one key.
     #[inline]
-    pub(crate) fn find_single_key(name: &[u8], part_count: usize) -> Option<(Self, &'static KeyCommand)> {
-        let command = Self::find(name).filter(|command| command.accepts_part_count(part_count))?;
-        let CommandKind::Keys(key_command) = &command.spec().kind else { return None };
-        (key_command.key_indexes(part_count).len() == 1).then_some((command, key_command))
+    pub(crate) fn find_single_key_command(
+        name: &[u8],
+        part_count: usize,
+    ) -> Option<(Self, &'static KeyCommand)> {
+        let command =
+            Self::find_by_name(name).filter(|command| command.accepts_argument_count(part_count))?;
+        let CommandKind::KeyCommand(key_command) = &command.spec().kind else { return None };
+        (key_command.key_argument_indexes(part_count).len() == 1).then_some((command, key_command))
     }
 
     #[inline]
-    fn accepts_part_count(self, part_count: usize) -> bool {
+    fn accepts_argument_count(self, part_count: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
         part_count == arity || self.arity < 0 && part_count > arity
     }
 
     #[inline]
     pub(crate) fn spec(self) -> &'static CommandSpec {
-        &COMMANDS[self.index]
+        &COMMANDS[self.table_index]
     }
 
     /// Returns the command name in uppercase, as it appears in the audit log.
@@ -221,7 +228,7 @@ impl Command {
     pub(crate) fn audit_name(self) -> &'static str {
         static UPPERCASE_NAMES: LazyLock<Vec<String>> =
             LazyLock::new(|| COMMANDS.iter().map(|spec| spec.name.to_uppercase()).collect());
-        &UPPERCASE_NAMES[self.index]
+        &UPPERCASE_NAMES[self.table_index]
     }
 }
 
@@ -242,13 +249,13 @@ impl KeyCommand {
 
     #[inline]
     pub(crate) fn key_names<'a>(&self, args: Args<'a>) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a> {
-        self.key_indexes(args.len()).map(|index| args[index])
+        self.key_argument_indexes(args.len()).map(|index| args[index])
     }
 
     #[inline]
-    fn key_indexes(&self, part_count: usize) -> StepBy<Range<usize>> {
-        let end = if self.key_positions == First { 2 } else { part_count };
-        (1..end).step_by(if self.key_positions == Pairs { 2 } else { 1 })
+    fn key_argument_indexes(&self, part_count: usize) -> StepBy<Range<usize>> {
+        let end = if self.key_positions == FirstArgument { 2 } else { part_count };
+        (1..end).step_by(if self.key_positions == KeyValuePairs { 2 } else { 1 })
     }
 
     /// Runs the command's handler in `transaction`. `args` must have been validated by [`Command::parse`].
@@ -258,8 +265,8 @@ impl KeyCommand {
         transaction: &'t mut Transaction<'_>,
         args: Args<'_>,
     ) -> KeyCommandResult<'t> {
-        if self.access.needs_lookup {
-            self.key_names(args).for_each(|name| transaction.key(name).mark_read());
+        if self.access.needs_cross_region_lookup {
+            self.key_names(args).for_each(|name| transaction.key_mut(name).mark_as_read());
         }
         (self.handler)(transaction, args)
     }

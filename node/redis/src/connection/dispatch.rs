@@ -8,10 +8,10 @@ use crate::error::CommandResult;
 use crate::protocol::Reply;
 
 /// The commands that a client may send before it has authenticated.
-const UNAUTHENTICATED_COMMANDS: [&str; 4] = ["auth", "hello", "quit", "reset"];
+const COMMANDS_ALLOWED_BEFORE_AUTH: [&str; 4] = ["auth", "hello", "quit", "reset"];
 
 impl Connection {
-    pub(super) async fn dispatch(&mut self, parts: Vec<Bytes>) {
+    pub(super) async fn dispatch_command(&mut self, parts: Vec<Bytes>) {
         let args = borrow_args(&parts);
         // Close the connection on an HTTP request, as Redis does. A web page can make a browser send a
         // request to this port, and its body would run as commands.
@@ -20,38 +20,38 @@ impl Connection {
             .is_some_and(|name| name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
         {
             self.is_closing = true;
-            return self.client.shared.report_http_request(&self.peer_address);
+            return self.client_context.server_state.report_http_request(&self.peer_address);
         }
         let command = match Command::parse(&args) {
             Ok(command) => command,
             Err(error) => {
                 return self
-                    .multi
+                    .multi_state
                     .reject_command(&args, error)
-                    .write(self.protocol_version, &mut self.pipeline.newest_replies);
+                    .encode(self.protocol_version, &mut self.pipeline.newest_replies);
             }
         };
-        if !self.is_authenticated() && !UNAUTHENTICATED_COMMANDS.contains(&command.name) {
+        if !self.is_authenticated() && !COMMANDS_ALLOWED_BEFORE_AUTH.contains(&command.name) {
             return self.queue_reply(command, &Reply::Error("NOAUTH Authentication required.".to_owned()));
         }
         if let Some(replies) = self.try_run_subscription_command(command, &parts[1..]) {
             let (last, others) = replies.split_last().unwrap_or((&Reply::Nil, &[]));
             others
                 .iter()
-                .for_each(|reply| reply.write(self.protocol_version, &mut self.pipeline.newest_replies));
+                .for_each(|reply| reply.encode(self.protocol_version, &mut self.pipeline.newest_replies));
             return self.queue_reply(command, last);
         }
         let is_queued =
             !matches!(command.kind, CommandKind::Transaction) && !matches!(command.name, "quit" | "reset");
-        if self.multi.is_open() && is_queued {
+        if self.multi_state.is_in_multi_block() && is_queued {
             return self
-                .multi
-                .enqueue(&self.client, command, parts)
-                .write(self.protocol_version, &mut self.pipeline.newest_replies);
+                .multi_state
+                .enqueue_command(&self.client_context, command, parts)
+                .encode(self.protocol_version, &mut self.pipeline.newest_replies);
         }
-        let service = self.client.shared.key_service.clone();
+        let service = self.client_context.server_state.key_service.clone();
         match &command.spec().kind {
-            CommandKind::Keys(key_command) => {
+            CommandKind::KeyCommand(key_command) => {
                 return self.start_key_command(command, key_command, &args).await;
             }
             CommandKind::Connection | CommandKind::Subscription => {}
@@ -72,14 +72,15 @@ impl Connection {
     pub(crate) async fn run_command(&mut self, command: Command, parts: &[Bytes]) -> CommandResult {
         match command.kind {
             CommandKind::Connection => self.run_connection_command(command.spec().name, &parts[1..]).await,
-            CommandKind::PubSub => self.client.run_pubsub_command(command, &parts[1..]),
+            CommandKind::PubSub => self.client_context.run_pubsub_command(command, &parts[1..]),
             CommandKind::Database => {
-                Box::pin(self.client.run_database_command(command.spec().name, &borrow_args(parts))).await
+                Box::pin(self.client_context.run_database_command(command.spec().name, &borrow_args(parts)))
+                    .await
             }
             CommandKind::Transaction => {
                 Box::pin(self.run_transaction_command(command.spec().name, &parts[1..])).await
             }
-            CommandKind::Eval | CommandKind::Keys(_) | CommandKind::Subscription => {
+            CommandKind::Eval | CommandKind::KeyCommand(_) | CommandKind::Subscription => {
                 Box::pin(self.run_as_transaction(command, parts)).await
             }
         }
@@ -89,18 +90,18 @@ impl Connection {
     /// transaction can write those keys without overtaking them.
     pub(crate) async fn wait_for_commands_on_keys(&mut self, names: &[Bytes]) {
         if self.pipeline.has_queued_segments() {
-            let client = &self.client;
+            let client = &self.client_context;
             let mut keys: Vec<_> = names
                 .iter()
-                .map(|name| client.shared.key_service.record_key(client.namespace(), name))
+                .map(|name| client.server_state.key_service.record_key(client.namespace(), name))
                 .collect();
             keys.sort_unstable();
-            self.pipeline.wait_for_conflicts(&keys, true).await;
+            self.pipeline.wait_for_conflicting_commands(&keys, true).await;
         }
     }
 
     pub(super) fn queue_reply(&mut self, command: Command, reply: &Reply) {
-        self.client.record_command_stats(command, reply);
-        reply.write(self.protocol_version, &mut self.pipeline.newest_replies);
+        self.client_context.record_command_stats(command, reply);
+        reply.encode(self.protocol_version, &mut self.pipeline.newest_replies);
     }
 }

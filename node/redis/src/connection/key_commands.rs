@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
-use sojourn_base::telemetry::CommandTally;
+use sojourn_base::telemetry::CommandCountBatch;
 use sojourn_model::session::Key;
 use sojourn_service::service::Permit;
-use sojourn_service::service::keys::{AttemptError, Batch, PREFETCH_BATCH_SIZE, Wait};
+use sojourn_service::service::keys::{AttemptError, FastPathBatch, PREFETCH_BATCH_SIZE, SlowPathReason};
 use tokio::sync::oneshot;
 
 use super::Connection;
-use super::pipeline::{KeyUsage, Pipeline};
+use super::pipeline::{KeyUsage, ReplyPipeline};
 use crate::client::{ClientContext, WatchedVersions};
 use crate::commands::{Args, Command, KeyCommand, borrow_args};
 use crate::error::CommandResult;
@@ -20,18 +20,18 @@ use crate::keyspace::Transaction;
 use crate::protocol::{CommandReader, ProtocolVersion, RawCommand, Reply};
 
 /// The connection's next step after it has started a batch of single-key commands.
-pub(super) enum NextStep {
+pub(super) enum StepAfterBatch {
     Continue,
     /// Let the tasks of other connections run before continuing, because the batch of commands was large.
     Yield,
     /// Run the next command outside a batch, because it is not eligible for batching or must wait for an
     /// earlier command.
-    DispatchOne,
+    DispatchSingleCommand,
 }
 
 /// A parsed command that reads or writes keys, together with its arguments.
 #[derive(Clone, Copy)]
-struct KeyRequest<'a> {
+struct KeyCommandInvocation<'a> {
     command: Command,
     key_command: &'static KeyCommand,
     args: Args<'a>,
@@ -39,10 +39,10 @@ struct KeyRequest<'a> {
 
 /// A single-key command whose arguments are still in the receive buffer.
 struct BufferedCommand<'a> {
-    key: Key,
+    storage_key: Key,
     command: Command,
     key_command: &'static KeyCommand,
-    parts: RawCommand<'a>,
+    raw_command: RawCommand<'a>,
 }
 
 /// Parses a command that uses exactly one key, and returns the command and the key's name. Returns `None` for
@@ -51,7 +51,7 @@ struct BufferedCommand<'a> {
 fn parse_single_key_command(parts: RawCommand<'_>) -> Option<(Command, &'static KeyCommand, &[u8])> {
     let mut parts = parts.iter();
     let count = parts.len();
-    let (command, key_command) = Command::find_single_key(parts.next()?, count)?;
+    let (command, key_command) = Command::find_single_key_command(parts.next()?, count)?;
     Some((command, key_command, parts.next()?))
 }
 
@@ -59,20 +59,20 @@ impl Connection {
     /// Starts the single-key commands at the front of `reader` as one batch. The batch ends at a command of
     /// any other kind, at a command that must wait for an in-flight command on the same key, or when the
     /// pipeline is full.
-    pub(super) fn start_batch(&mut self, reader: &mut CommandReader) -> NextStep {
-        if !self.is_authenticated() || self.multi.is_open() || self.is_in_subscribed_mode() {
-            return NextStep::DispatchOne;
+    pub(super) fn start_command_batch(&mut self, reader: &mut CommandReader) -> StepAfterBatch {
+        if !self.is_authenticated() || self.multi_state.is_in_multi_block() || self.is_in_subscribed_mode() {
+            return StepAfterBatch::DispatchSingleCommand;
         }
-        let keys = &self.client.shared.key_service;
+        let keys = &self.client_context.server_state.key_service;
         let first = reader.commands().next().and_then(parse_single_key_command);
-        let Some(mut batch) = first.and_then(|_| keys.begin_batch(self.client.namespace())) else {
-            return NextStep::DispatchOne;
+        let Some(mut batch) = first.and_then(|_| keys.begin_batch(self.client_context.namespace())) else {
+            return StepAfterBatch::DispatchSingleCommand;
         };
         // Reserve space for typical replies: a session for a command with one argument, such as `GET`, and a
         // short status for the others.
-        let reply_bytes = |parts: RawCommand<'_>| if parts.iter().len() == 2 { 768 } else { 8 };
+        let reply_bytes = |raw_command: RawCommand<'_>| if raw_command.iter().len() == 2 { 768 } else { 8 };
         self.pipeline.newest_replies.reserve(reader.commands().map(reply_bytes).sum());
-        let mut tally = keys.counters().redis().tally();
+        let mut tally = keys.counters().redis().start_command_batch();
         let mut started = 0;
         let mut commands = reader.commands();
         let mut is_exhausted = false;
@@ -83,47 +83,59 @@ impl Connection {
             // together.
             group.clear();
             while !is_exhausted && group.len() < PREFETCH_BATCH_SIZE {
-                match commands.next().and_then(|parts| Some((parts, parse_single_key_command(parts)?))) {
-                    Some((parts, (command, key_command, name))) => {
+                match commands
+                    .next()
+                    .and_then(|raw_command| Some((raw_command, parse_single_key_command(raw_command)?)))
+                {
+                    Some((raw_command, (command, key_command, name))) => {
                         group.push(BufferedCommand {
-                            key: batch.locate_and_prefetch(name),
+                            storage_key: batch.derive_key_and_prefetch(name),
                             command,
                             key_command,
-                            parts,
+                            raw_command,
                         });
                     }
                     None => is_exhausted = true,
                 }
             }
             if group.is_empty() {
-                break if started < PREFETCH_BATCH_SIZE { NextStep::Continue } else { NextStep::Yield };
+                break if started < PREFETCH_BATCH_SIZE {
+                    StepAfterBatch::Continue
+                } else {
+                    StepAfterBatch::Yield
+                };
             }
-            batch
-                .prefetch(group.iter().map(|received| (received.key, received.key_command.access.may_write)));
-            for &BufferedCommand { key, command, key_command, parts } in &group {
-                if self.pipeline.has_conflict(&[key], key_command.access.may_write) {
-                    break 'burst if started == 0 { NextStep::DispatchOne } else { NextStep::Continue };
+            batch.prefetch_records(
+                group.iter().map(|received| (received.storage_key, received.key_command.access.may_write)),
+            );
+            for &BufferedCommand { storage_key, command, key_command, raw_command } in &group {
+                if self.pipeline.has_conflicting_command(&[storage_key], key_command.access.may_write) {
+                    break 'burst if started == 0 {
+                        StepAfterBatch::DispatchSingleCommand
+                    } else {
+                        StepAfterBatch::Continue
+                    };
                 }
                 args.clear();
-                parts.iter().for_each(|part| args.push(part));
-                let request = KeyRequest { command, key_command, args: &args };
-                attempt_or_spawn(
-                    &self.client,
+                raw_command.iter().for_each(|part| args.push(part));
+                let request = KeyCommandInvocation { command, key_command, args: &args };
+                run_inline_or_spawn_command(
+                    &self.client_context,
                     &mut self.pipeline,
                     self.protocol_version,
                     (&mut batch, &mut tally),
-                    key,
+                    storage_key,
                     request,
                 );
                 started += 1;
                 if !self.pipeline.has_capacity() {
-                    break 'burst NextStep::Continue;
+                    break 'burst StepAfterBatch::Continue;
                 }
             }
         };
         // Release the borrows of `reader` before it is advanced.
         drop((batch, tally, group, args, commands));
-        reader.consume(started);
+        reader.consume_commands(started);
         next
     }
 
@@ -135,19 +147,19 @@ impl Connection {
         key_command: &'static KeyCommand,
         args: Args<'_>,
     ) {
-        let client = &self.client;
+        let client = &self.client_context;
         let mut keys: SmallVec<[Key; 1]> = key_command
             .key_names(args)
-            .map(|name| client.shared.key_service.record_key(client.namespace(), name))
+            .map(|name| client.server_state.key_service.record_key(client.namespace(), name))
             .collect();
         keys.sort_unstable();
-        self.pipeline.wait_for_conflicts(&keys, key_command.access.may_write).await;
-        let request = KeyRequest { command, key_command, args };
+        self.pipeline.wait_for_conflicting_commands(&keys, key_command.access.may_write).await;
+        let request = KeyCommandInvocation { command, key_command, args };
         if let [key] = keys[..]
-            && let Some(mut batch) = client.shared.key_service.begin_batch(client.namespace())
+            && let Some(mut batch) = client.server_state.key_service.begin_batch(client.namespace())
         {
-            let mut tally = client.shared.key_service.counters().redis().tally();
-            return attempt_or_spawn(
+            let mut tally = client.server_state.key_service.counters().redis().start_command_batch();
+            return run_inline_or_spawn_command(
                 client,
                 &mut self.pipeline,
                 self.protocol_version,
@@ -156,8 +168,8 @@ impl Connection {
                 request,
             );
         }
-        match client.request_permit(command.audit_name(), key_command.required_role()) {
-            Ok(permit) => spawn_command(
+        match client.acquire_permit(command.audit_name(), key_command.required_role()) {
+            Ok(permit) => spawn_key_command(
                 client,
                 &mut self.pipeline,
                 self.protocol_version,
@@ -173,46 +185,46 @@ impl Connection {
 /// Tries to run a single-key command synchronously, and appends its reply to the pipeline. If the command
 /// must wait, for example for another node, it continues in a new task.
 #[inline]
-fn attempt_or_spawn(
+fn run_inline_or_spawn_command(
     client: &Arc<ClientContext>,
-    pipeline: &mut Pipeline,
+    pipeline: &mut ReplyPipeline,
     version: ProtocolVersion,
-    (batch, tally): (&mut Batch<'_>, &mut CommandTally<'_>),
+    (batch, tally): (&mut FastPathBatch<'_>, &mut CommandCountBatch<'_>),
     key: Key,
-    request: KeyRequest<'_>,
+    request: KeyCommandInvocation<'_>,
 ) {
-    let KeyRequest { command, key_command, args } = request;
+    let KeyCommandInvocation { command, key_command, args } = request;
     let reply_start = pipeline.newest_replies.len();
     let mut outcome: CommandResult<()> = Ok(());
-    match client.request_permit(command.audit_name(), key_command.required_role()) {
+    match client.acquire_permit(command.audit_name(), key_command.required_role()) {
         Ok(permit) => {
-            let mut planner = client.planner();
-            let attempted = batch.attempt(
+            let mut planner = client.new_write_planner();
+            let attempted = batch.attempt_request(
                 &permit,
                 key,
                 key_command.access,
                 &mut pipeline.unacknowledged_writes,
-                |opened, context| {
+                |key_view, context| {
                     let mut transaction = Transaction::for_single_key(args[1], context);
-                    if let Err(error) = transaction.key(args[1]).load(opened) {
+                    if let Err(error) = transaction.key_mut(args[1]).load_stored_state(key_view) {
                         outcome = Err(error);
                         return None;
                     }
                     match key_command.run(&mut transaction, args) {
-                        Ok(output) => output.write(version, &mut pipeline.newest_replies),
+                        Ok(output) => output.encode(version, &mut pipeline.newest_replies),
                         Err(error) => outcome = Err(error),
                     }
                     transaction.finish_single_key(&mut planner)
                 },
             );
             match attempted {
-                Ok(()) => client.apply_effects(planner.effects),
+                Ok(()) => client.apply_commit_effects(planner.commit_effects),
                 Err(AttemptError::Failed(failure)) => outcome = Err(failure.into()),
-                Err(AttemptError::Wait(wait)) => {
+                Err(AttemptError::MustWait(wait)) => {
                     // The attempt may already have written a reply, but it changed nothing. The task produces
                     // the real reply.
                     pipeline.newest_replies.truncate(reply_start);
-                    return spawn_command(
+                    return spawn_key_command(
                         client,
                         pipeline,
                         version,
@@ -225,25 +237,25 @@ fn attempt_or_spawn(
         }
         Err(denied) => outcome = Err(denied),
     }
-    tally.add(command.index, outcome.is_err());
+    tally.record_call(command.table_index, outcome.is_err());
     if let Err(error) = outcome {
         // The write can fail after the handler has written a success reply, so remove that reply first.
         pipeline.newest_replies.truncate(reply_start);
-        error.write(version, &mut pipeline.newest_replies);
+        error.encode(version, &mut pipeline.newest_replies);
     }
 }
 
 /// Runs a command that reads or writes keys in its own task, and reserves the position of its reply in the
 /// pipeline. The task runs to completion even if the client disconnects, so that it releases its key locks.
-fn spawn_command(
+fn spawn_key_command(
     client: &Arc<ClientContext>,
-    pipeline: &mut Pipeline,
+    pipeline: &mut ReplyPipeline,
     version: ProtocolVersion,
-    (permit, wait): (Permit<'_>, Option<Wait>),
+    (permit, wait): (Permit<'_>, Option<SlowPathReason>),
     keys: SmallVec<[Key; 1]>,
-    request: KeyRequest<'_>,
+    request: KeyCommandInvocation<'_>,
 ) {
-    let KeyRequest { command, key_command, .. } = request;
+    let KeyCommandInvocation { command, key_command, .. } = request;
     let parts: Vec<Bytes> = request.args.iter().map(|part| Bytes::copy_from_slice(part)).collect();
     let bytes = parts.iter().map(Bytes::len).sum();
     let permit = permit.into_owned();
@@ -261,18 +273,18 @@ fn spawn_command(
         let reply = outcome.unwrap_or_else(Some).unwrap_or(Reply::Nil);
         task_client.record_command_stats(command, &reply);
         let mut out = Vec::new();
-        reply.write(version, &mut out);
+        reply.encode(version, &mut out);
         // The charge travels with the reply, so the reply counts against the memory budget until the pipeline
         // receives it.
         let charge = task_client.buffer_account.charge(out.len());
         // Sending fails only if the connection has closed.
         drop(reply_tx.send((out, charge)));
     };
-    client.shared.env.spawn.spawn("redis.command", Box::pin(run));
-    let footprint = KeyUsage { keys, writes: key_command.access.may_write };
+    client.server_state.env.spawn.spawn("redis.command", Box::pin(run));
+    let key_usage = KeyUsage { keys, is_write: key_command.access.may_write };
     pipeline.enqueue_pending_reply(
-        &client.shared.key_service,
-        footprint,
+        &client.server_state.key_service,
+        key_usage,
         bytes,
         Box::pin(async { reply.await.ok().map(|(out, _)| out) }),
     );

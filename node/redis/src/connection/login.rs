@@ -21,9 +21,9 @@ pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// survives `RESET`, so that a client cannot use `RESET` to evade the limit.
 #[derive(Default)]
 pub(super) struct LoginState {
-    user: String,
-    _connection_guard: Option<ConcurrencyGuard>,
-    pub(super) password_changed: CancellationToken,
+    user_name: String,
+    _connection_limit_guard: Option<ConcurrencyGuard>,
+    pub(super) password_change_signal: CancellationToken,
 }
 
 /// Completes when an unauthenticated connection must be closed, either because the login timeout has passed
@@ -38,7 +38,7 @@ pub(super) async fn wait_for_unauthenticated_eviction(
             // not be interrupted.
             biased;
             () = first_login.cancelled() => {}
-            _ = tokio::time::timeout(LOGIN_TIMEOUT, slot.evicted.cancelled()) => return,
+            _ = tokio::time::timeout(LOGIN_TIMEOUT, slot.eviction_token.cancelled()) => return,
         }
     }
     std::future::pending().await
@@ -48,13 +48,13 @@ impl Connection {
     /// Returns whether the client may run commands. This is true once the client has authenticated, and is
     /// always true if no passwords are configured.
     pub(crate) fn is_authenticated(&self) -> bool {
-        self.has_authenticated || self.client.shared.passwords.is_empty()
+        self.has_authenticated || self.client_context.server_state.passwords.is_empty()
     }
 
     /// Authenticates the connection. If `user` has no password of its own in the configuration, the client
     /// must present the default user's password, and then has the default user's permissions.
     pub(crate) async fn log_in(&mut self, user: &[u8], password: &[u8]) -> CommandResult {
-        let shared = self.client.shared.clone();
+        let shared = self.client_context.server_state.clone();
         if shared.passwords.is_empty() {
             return error(
                 "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
@@ -63,22 +63,23 @@ impl Connection {
         let configured_user =
             str::from_utf8(user).ok().filter(|user| !user.is_empty() && shared.passwords.has_user(user));
         let user = configured_user.unwrap_or(DEFAULT_USER);
-        let access = shared.key_service.access();
+        let access = shared.key_service.access_control();
         let check = || shared.passwords.verify(configured_user.unwrap_or_default(), password);
         let Some(password_changed) =
-            access.log_in(LoginSource::new("AUTH", &self.peer_address, user), check).await
+            access.run_password_check(LoginSource::new("AUTH", &self.peer_address, user), check).await
         else {
             return error("WRONGPASS invalid username-password pair or user is disabled.");
         };
-        let caller = access.client(user);
+        let caller = access.caller_for_client(user);
         self.enforce_user_connection_limit(&caller)?;
-        self.login.password_changed = password_changed;
+        self.login_state.password_change_signal = password_changed;
         if let Some(subscriber) = &self.subscriber {
             subscriber.set_caller(caller.clone());
         }
-        self.client = Arc::new(ClientContext { caller, ..ClientContext::clone(&self.client) });
+        self.client_context =
+            Arc::new(ClientContext { caller, ..ClientContext::clone(&self.client_context) });
         self.has_authenticated = true;
-        self.first_login.cancel();
+        self.first_login_signal.cancel();
         Ok(Reply::OK)
     }
 
@@ -86,15 +87,19 @@ impl Connection {
     /// marks the connection as closing.
     pub(super) fn enforce_user_connection_limit(&mut self, caller: &Caller) -> CommandResult<()> {
         let user = caller.name().unwrap_or_default();
-        if self.login.user == user {
+        if self.login_state.user_name == user {
             return Ok(());
         }
         let Ok(guard) = caller.acquire_redis_connection() else {
             self.is_closing = true;
-            self.client.shared.report_rejection(user);
+            self.client_context.server_state.report_rejected_connection(user);
             return error(TOO_MANY_CLIENTS_ERROR);
         };
-        self.login = LoginState { user: user.to_owned(), _connection_guard: guard, ..LoginState::default() };
+        self.login_state = LoginState {
+            user_name: user.to_owned(),
+            _connection_limit_guard: guard,
+            ..LoginState::default()
+        };
         Ok(())
     }
 }

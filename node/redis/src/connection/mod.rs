@@ -17,25 +17,28 @@ use sojourn_base::transport::BufferCharge;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-use self::key_commands::NextStep;
+use self::key_commands::StepAfterBatch;
 use self::login::{DEFAULT_USER, LOGIN_TIMEOUT, LoginState, wait_for_unauthenticated_eviction};
-use self::pipeline::Pipeline;
+use self::pipeline::ReplyPipeline;
 use super::address::HostPort;
 use super::channels::Subscriber;
-use super::client::{ClientContext, SharedState};
+use super::client::{ClientContext, SharedServerState};
 use super::commands::MultiState;
 use super::listener::EstablishedConnection;
 use super::protocol::{CommandLimits, CommandReader, ProtocolVersion, Reply};
 
 /// The command size limits for a client that has not authenticated yet, as in Redis.
-const UNAUTHENTICATED_LIMITS: CommandLimits =
-    CommandLimits { parts_max: 10, bytes_max: 16 << 10, read_ahead_max: 1 };
+const UNAUTHENTICATED_COMMAND_LIMITS: CommandLimits = CommandLimits {
+    arguments_per_command_max: 10,
+    bytes_per_command_max: 16 << 10,
+    read_ahead_commands_max: 1,
+};
 /// How long sending replies may block on a client that does not read. The connection is closed after this
 /// time.
-const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+const REPLY_SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for closing a connection. Closing a TLS connection sends a message, which blocks if the client
 /// does not read.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+const CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Connection {
     pub(super) id: i64,
@@ -43,22 +46,22 @@ pub(super) struct Connection {
     pub(super) local_address: HostPort,
     /// The connection's current user and database. `AUTH` and `SELECT` replace the whole `Arc`, so in-flight
     /// commands keep the user and database that they started with.
-    pub(super) client: Arc<ClientContext>,
+    pub(super) client_context: Arc<ClientContext>,
     pub(super) client_name: Bytes,
     pub(super) protocol_version: ProtocolVersion,
-    pub(super) multi: MultiState,
+    pub(super) multi_state: MultiState,
     /// The connection's pub/sub subscriptions, or `None` if it has none.
     pub(super) subscriber: Option<Subscriber>,
     /// Whether the connection has stopped reading commands. It closes once the pending replies are sent.
     pub(super) is_closing: bool,
-    pipeline: Pipeline,
+    pipeline: ReplyPipeline,
     peer_address: String,
-    login: LoginState,
+    login_state: LoginState,
     /// Whether the client has authenticated since it connected or last sent `RESET`.
     has_authenticated: bool,
     /// A token that is canceled when the client authenticates for the first time. This stops the login
     /// timeout.
-    first_login: CancellationToken,
+    first_login_signal: CancellationToken,
     /// The memory that the read buffer, the unsent replies and the `MULTI` queue use, as counted against the
     /// node's limit for client buffers.
     buffer_charge: BufferCharge,
@@ -68,7 +71,7 @@ impl Connection {
     /// Serves a connection's commands until the client disconnects. Once `stopping` is canceled, the
     /// connection reads no more commands, and closes after its in-flight commands have finished.
     pub(super) async fn serve(
-        shared: Arc<SharedState>,
+        shared: Arc<SharedServerState>,
         id: i64,
         established: EstablishedConnection,
         stopping: CancellationToken,
@@ -80,39 +83,39 @@ impl Connection {
             unauthenticated_slot,
             _connection_slot,
         } = established;
-        let caller = shared.key_service.access().client(DEFAULT_USER);
-        let client = Arc::new(ClientContext::new(shared, caller.clone()));
+        let caller = shared.key_service.access_control().caller_for_client(DEFAULT_USER);
+        let client_context = Arc::new(ClientContext::new(shared, caller.clone()));
         let mut connection = Self {
             id,
             local_address,
-            buffer_charge: client.buffer_account.charge(0),
-            client,
+            buffer_charge: client_context.buffer_account.charge(0),
+            client_context,
             client_name: Bytes::new(),
             protocol_version: ProtocolVersion::Resp2,
-            multi: MultiState::default(),
+            multi_state: MultiState::default(),
             subscriber: None,
             is_closing: false,
-            pipeline: Pipeline::default(),
+            pipeline: ReplyPipeline::default(),
             peer_address,
-            login: LoginState::default(),
+            login_state: LoginState::default(),
             has_authenticated: false,
-            first_login: CancellationToken::new(),
+            first_login_signal: CancellationToken::new(),
         };
         // Without passwords there is no `AUTH`, so the default user's connection limit is applied here.
         if connection.is_authenticated()
             && let Err(rejected) = connection.enforce_user_connection_limit(&caller)
         {
-            rejected.write(ProtocolVersion::Resp2, &mut connection.pipeline.newest_replies);
+            rejected.encode(ProtocolVersion::Resp2, &mut connection.pipeline.newest_replies);
         }
         tokio::select! {
             biased;
-            () = wait_for_unauthenticated_eviction(unauthenticated_slot, connection.first_login.clone()) => {}
+            () = wait_for_unauthenticated_eviction(unauthenticated_slot, connection.first_login_signal.clone()) => {}
             () = connection.run_command_loop(&mut stream, stopping) => {}
         }
-        connection.client.shared.channels.remove_subscriber(connection.subscriber.take());
+        connection.client_context.server_state.pubsub_broker.remove_subscriber(connection.subscriber.take());
         drop(connection);
         // Shut down gracefully, so that the client can read the last reply even if it has sent more commands.
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, stream.shutdown()).await;
+        let _ = tokio::time::timeout(CONNECTION_CLOSE_TIMEOUT, stream.shutdown()).await;
     }
 
     /// Returns whether the connection uses RESP2 and has at least one subscription. Such a connection rejects
@@ -121,18 +124,19 @@ impl Connection {
         self.subscriber.is_some() && self.protocol_version == ProtocolVersion::Resp2
     }
 
-    pub(super) fn reset(&mut self) {
-        self.client.shared.channels.remove_subscriber(self.subscriber.take());
-        let caller = self.client.shared.key_service.access().client(DEFAULT_USER);
-        self.client = Arc::new(ClientContext {
+    pub(super) fn reset_client_state(&mut self) {
+        self.client_context.server_state.pubsub_broker.remove_subscriber(self.subscriber.take());
+        let caller =
+            self.client_context.server_state.key_service.access_control().caller_for_client(DEFAULT_USER);
+        self.client_context = Arc::new(ClientContext {
             caller,
-            database: 0,
+            selected_database: 0,
             read_history: Arc::default(),
-            ..ClientContext::clone(&self.client)
+            ..ClientContext::clone(&self.client_context)
         });
         self.client_name = Bytes::new();
         self.protocol_version = ProtocolVersion::Resp2;
-        self.multi = MultiState::default();
+        self.multi_state = MultiState::default();
         self.has_authenticated = false;
     }
 
@@ -142,19 +146,19 @@ impl Connection {
         let mut stopped = pin!(stopping.child_token().cancelled_owned());
         // Eviction interrupts only waits for the client. It never interrupts a command, because a commit at
         // several owners must not stop halfway.
-        let evicted = self.client.buffer_account.eviction_token().clone();
+        let evicted = self.client_context.buffer_account.eviction_token().clone();
         let mut eviction = pin!(evicted.cancelled());
         loop {
             let has_commands = !self.is_closing && self.parse_input(&mut reader);
             if has_commands && self.pipeline.has_capacity() {
-                match self.start_batch(&mut reader) {
-                    NextStep::Continue => {}
+                match self.start_command_batch(&mut reader) {
+                    StepAfterBatch::Continue => {}
                     // Let other connections run their pending commands first, so that all replies are sent
                     // together. Waking a client separately for each of its connections would cost a tenth of
                     // a pipeline's time.
-                    NextStep::Yield => tokio::task::yield_now().await,
-                    NextStep::DispatchOne => {
-                        self.dispatch(reader.pop_command()).await;
+                    StepAfterBatch::Yield => tokio::task::yield_now().await,
+                    StepAfterBatch::DispatchSingleCommand => {
+                        self.dispatch_command(reader.pop_command()).await;
                         // Yield periodically, because a pipeline of commands that never wait would otherwise
                         // starve other clients on this thread.
                         tokio::task::consume_budget().await;
@@ -163,51 +167,54 @@ impl Connection {
                 continue;
             }
             // No further command can start now, so send the replies that are ready.
-            self.pipeline.enqueue_newest_replies(&self.client.shared.key_service);
-            self.charge_buffers(&reader);
-            if !send_output(stream, self.pipeline.take_ready(), &evicted).await
+            self.pipeline.enqueue_newest_replies(&self.client_context.server_state.key_service);
+            self.update_buffer_charge(&reader);
+            if !send_output(stream, self.pipeline.take_ready_replies(), &evicted).await
                 || self.is_closing && !self.pipeline.has_queued_segments()
             {
                 return;
             }
-            self.charge_buffers(&reader);
+            self.update_buffer_charge(&reader);
             let has_room = !self.is_closing && self.pipeline.has_capacity();
             if has_commands && has_room {
                 continue;
             }
             let may_run_commands = self.is_authenticated();
             let is_waiting = self.pipeline.has_queued_segments();
-            let receive = poll_fn(|cx| reader.receive(|input| pin!(stream.read_buf(input)).poll(cx)));
+            let receive = poll_fn(|cx| reader.receive_input(|input| pin!(stream.read_buf(input)).poll(cx)));
             // Input and pub/sub messages are read only while the pipeline has capacity, which applies
             // backpressure.
             tokio::select! {
-                is_open = self.pipeline.advance(), if is_waiting => self.is_closing |= !is_open,
+                is_open = self.pipeline.wait_for_next_replies(), if is_waiting => self.is_closing |= !is_open,
                 received = receive, if has_room => self.is_closing = !received.is_ok_and(|bytes| bytes > 0),
-                message = next_message(&mut self.subscriber), if has_room => match message {
-                    Some(message) => message.write(self.protocol_version, &mut self.pipeline.newest_replies),
+                message = next_pubsub_message(&mut self.subscriber), if has_room => match message {
+                    Some(message) => message.encode(self.protocol_version, &mut self.pipeline.newest_replies),
                     None => return,
                 },
                 () = &mut stopped, if !self.is_closing => self.is_closing = true,
-                () = self.login.password_changed.cancelled(), if self.has_authenticated && !self.is_closing => self.is_closing = true,
+                () = self.login_state.password_change_signal.cancelled(), if self.has_authenticated && !self.is_closing => self.is_closing = true,
                 () = &mut eviction => return,
                 () = async { tokio::time::sleep(LOGIN_TIMEOUT).await }, if !may_run_commands => return,
             }
         }
     }
 
-    fn charge_buffers(&mut self, reader: &CommandReader) {
+    fn update_buffer_charge(&mut self, reader: &CommandReader) {
         self.buffer_charge
-            .resize(reader.memory_bytes() + self.pipeline.memory_bytes() + self.multi.memory_bytes());
+            .resize(reader.memory_bytes() + self.pipeline.memory_bytes() + self.multi_state.memory_bytes());
     }
 
     /// Parses the received bytes, and returns whether a complete command is available. After a protocol
     /// error, queues the error reply and marks the connection as closing.
     fn parse_input(&mut self, reader: &mut CommandReader) -> bool {
-        let limits =
-            if self.is_authenticated() { self.client.shared.command_limits } else { UNAUTHENTICATED_LIMITS };
+        let limits = if self.is_authenticated() {
+            self.client_context.server_state.command_limits
+        } else {
+            UNAUTHENTICATED_COMMAND_LIMITS
+        };
         reader.parse_commands(limits).unwrap_or_else(|malformed| {
             Reply::Error(format!("ERR {malformed}"))
-                .write(self.protocol_version, &mut self.pipeline.newest_replies);
+                .encode(self.protocol_version, &mut self.pipeline.newest_replies);
             self.is_closing = true;
             false
         })
@@ -215,7 +222,7 @@ impl Connection {
 }
 
 /// Waits for the next pub/sub message. Never completes if the connection has no subscriptions.
-async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Reply> {
+async fn next_pubsub_message(subscriber: &mut Option<Subscriber>) -> Option<Reply> {
     match subscriber {
         Some(subscriber) => subscriber.next_message().await,
         None => std::future::pending().await,
@@ -240,7 +247,7 @@ async fn send_output(
     match futures::poll!(&mut sent) {
         Poll::Ready(sent) => sent.is_ok(),
         Poll::Pending => matches!(
-            evicted.run_until_cancelled(tokio::time::timeout(SEND_TIMEOUT, sent)).await,
+            evicted.run_until_cancelled(tokio::time::timeout(REPLY_SEND_TIMEOUT, sent)).await,
             Some(Ok(Ok(())))
         ),
     }

@@ -11,13 +11,13 @@ use sojourn_service::service::keys::{KeyService, UnacknowledgedWrites};
 
 /// The maximum number of reply segments that one connection can queue. A segment contains the replies of one
 /// or more consecutive commands.
-const SEGMENTS_MAX: usize = 512;
+const QUEUED_REPLY_SEGMENTS_MAX: usize = 512;
 /// The maximum total size of a connection's queued replies and of the arguments of its in-flight commands, in
 /// bytes. No new command starts while the connection is at this limit.
-const SEGMENT_BYTES_MAX: usize = 4 << 20;
+const QUEUED_SEGMENT_BYTES_MAX: usize = 4 << 20;
 /// The size of the buffered replies, in bytes, at which the connection stops starting commands until it has
 /// sent those replies.
-const SEND_THRESHOLD_BYTES: usize = 64 << 10;
+const REPLY_FLUSH_THRESHOLD_BYTES: usize = 64 << 10;
 
 /// The encoded replies of one or more commands. `None` means that the commands' writes may have been lost, so
 /// the connection must close instead of reporting success.
@@ -27,14 +27,14 @@ type EncodedReplies = Option<Vec<u8>>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeyUsage {
     pub(super) keys: SmallVec<[Key; 1]>,
-    pub(super) writes: bool,
+    pub(super) is_write: bool,
 }
 
 impl KeyUsage {
     /// Returns whether this in-flight command must finish before a new command on `keys` can start. That is
     /// the case if the two commands share a key and at least one of them writes. `keys` must be sorted.
     fn conflicts_with(&self, keys: &[Key], writes: bool) -> bool {
-        (self.writes || writes) && self.keys.iter().any(|key| keys.binary_search(key).is_ok())
+        (self.is_write || writes) && self.keys.iter().any(|key| keys.binary_search(key).is_ok())
     }
 }
 
@@ -44,7 +44,7 @@ struct ReplySegment {
     /// `Ok` once the replies are available, or `Err` with the future that produces them.
     replies: Result<EncodedReplies, BoxFuture<'static, EncodedReplies>>,
     key_usage: KeyUsage,
-    bytes: usize,
+    size_bytes: usize,
 }
 
 impl ReplySegment {
@@ -59,42 +59,42 @@ impl ReplySegment {
 /// The unsent replies of one connection, in command order. The oldest replies are in `ready_replies`,
 /// followed by `queued_segments`, and then by `newest_replies`.
 #[derive(Default)]
-pub(super) struct Pipeline {
+pub(super) struct ReplyPipeline {
     /// The encoded replies that can be sent now.
     ready_replies: Vec<u8>,
-    segments: VecDeque<ReplySegment>,
-    segment_bytes: usize,
+    queued_segments: VecDeque<ReplySegment>,
+    queued_segment_bytes: usize,
     /// The replies of the most recent commands. They must not be sent until the writes in
     /// `unacknowledged_writes` are acknowledged.
     pub(super) newest_replies: Vec<u8>,
     pub(super) unacknowledged_writes: UnacknowledgedWrites,
 }
 
-impl Pipeline {
+impl ReplyPipeline {
     /// Returns whether another command may start before the buffered replies are sent.
     pub(super) fn has_capacity(&self) -> bool {
-        self.ready_replies.len() + self.newest_replies.len() < SEND_THRESHOLD_BYTES
-            && self.segments.len() < SEGMENTS_MAX
-            && self.segment_bytes < SEGMENT_BYTES_MAX
+        self.ready_replies.len() + self.newest_replies.len() < REPLY_FLUSH_THRESHOLD_BYTES
+            && self.queued_segments.len() < QUEUED_REPLY_SEGMENTS_MAX
+            && self.queued_segment_bytes < QUEUED_SEGMENT_BYTES_MAX
     }
 
     /// Returns the memory that the unsent replies and the arguments of in-flight commands use, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         let segment_size = |segment: &ReplySegment| {
-            segment.replies.as_ref().ok().and_then(Option::as_ref).map_or(segment.bytes, Vec::len)
+            segment.replies.as_ref().ok().and_then(Option::as_ref).map_or(segment.size_bytes, Vec::len)
         };
         self.ready_replies.len()
             + self.newest_replies.len()
-            + self.segments.iter().map(segment_size).sum::<usize>()
+            + self.queued_segments.iter().map(segment_size).sum::<usize>()
     }
 
     pub(super) fn has_queued_segments(&self) -> bool {
-        !self.segments.is_empty()
+        !self.queued_segments.is_empty()
     }
 
     #[inline]
-    pub(super) fn has_conflict(&self, keys: &[Key], writes: bool) -> bool {
-        self.segments.iter().any(|segment| segment.key_usage.conflicts_with(keys, writes))
+    pub(super) fn has_conflicting_command(&self, keys: &[Key], writes: bool) -> bool {
+        self.queued_segments.iter().any(|segment| segment.key_usage.conflicts_with(keys, writes))
     }
 
     /// Moves `newest_replies` into the reply queue, so that later replies are sent after them. If those
@@ -105,14 +105,14 @@ impl Pipeline {
             return;
         }
         let replies = std::mem::take(&mut self.newest_replies);
-        let bytes = replies.len();
+        let size_bytes = replies.len();
         if self.unacknowledged_writes.is_empty() {
-            match self.segments.is_empty() {
-                true => self.append_ready(replies),
+            match self.queued_segments.is_empty() {
+                true => self.append_ready_replies(replies),
                 false => self.push_segment(ReplySegment {
                     replies: Ok(Some(replies)),
                     key_usage: KeyUsage::default(),
-                    bytes,
+                    size_bytes,
                 }),
             }
             return;
@@ -131,8 +131,8 @@ impl Pipeline {
         };
         // The writes are already applied, so later commands on their keys need not wait. The write flag only
         // makes `wait_for_earlier_commands` wait for the acknowledgment.
-        let key_usage = KeyUsage { keys: SmallVec::new(), writes: true };
-        self.push_segment(ReplySegment { replies: Err(Box::pin(acknowledge)), key_usage, bytes });
+        let key_usage = KeyUsage { keys: SmallVec::new(), is_write: true };
+        self.push_segment(ReplySegment { replies: Err(Box::pin(acknowledge)), key_usage, size_bytes });
     }
 
     /// Queues a future for the reply of a command that runs in another task. `bytes` is the size of the
@@ -141,23 +141,23 @@ impl Pipeline {
         &mut self,
         service: &Arc<KeyService>,
         key_usage: KeyUsage,
-        bytes: usize,
+        size_bytes: usize,
         reply: BoxFuture<'static, EncodedReplies>,
     ) {
         self.enqueue_newest_replies(service);
-        self.push_segment(ReplySegment { replies: Err(reply), key_usage, bytes });
+        self.push_segment(ReplySegment { replies: Err(reply), key_usage, size_bytes });
     }
 
     fn push_segment(&mut self, segment: ReplySegment) {
-        self.segment_bytes += segment.bytes;
-        self.segments.push_back(segment);
+        self.queued_segment_bytes += segment.size_bytes;
+        self.queued_segments.push_back(segment);
     }
 
     /// Waits for each in-flight command that uses one of `keys`, unless both that command and the new command
     /// only read. `writes` says whether the new command writes. `keys` must be sorted.
-    pub(super) async fn wait_for_conflicts(&mut self, keys: &[Key], writes: bool) {
+    pub(super) async fn wait_for_conflicting_commands(&mut self, keys: &[Key], writes: bool) {
         for segment in
-            self.segments.iter_mut().filter(|segment| segment.key_usage.conflicts_with(keys, writes))
+            self.queued_segments.iter_mut().filter(|segment| segment.key_usage.conflicts_with(keys, writes))
         {
             segment.wait_until_complete().await;
         }
@@ -167,7 +167,9 @@ impl Pipeline {
     /// earlier reads.
     pub(super) async fn wait_for_earlier_commands(&mut self, service: &Arc<KeyService>, include_reads: bool) {
         self.enqueue_newest_replies(service);
-        for segment in self.segments.iter_mut().filter(|segment| segment.key_usage.writes || include_reads) {
+        for segment in
+            self.queued_segments.iter_mut().filter(|segment| segment.key_usage.is_write || include_reads)
+        {
             segment.wait_until_complete().await;
         }
     }
@@ -175,28 +177,31 @@ impl Pipeline {
     /// Waits until the oldest queued replies are available, and then moves the available replies at the front
     /// of the queue to `ready_replies`. Returns `false` if a write may have been lost, in which case the
     /// connection must close. This method is cancel-safe.
-    pub(super) async fn advance(&mut self) -> bool {
-        let Some(oldest) = self.segments.front_mut() else { return std::future::pending().await };
+    pub(super) async fn wait_for_next_replies(&mut self) -> bool {
+        let Some(oldest) = self.queued_segments.front_mut() else { return std::future::pending().await };
         oldest.wait_until_complete().await;
-        while let Some(segment) =
-            self.segments.front_mut().filter(|_| self.ready_replies.len() < SEND_THRESHOLD_BYTES)
+        while let Some(segment) = self
+            .queued_segments
+            .front_mut()
+            .filter(|_| self.ready_replies.len() < REPLY_FLUSH_THRESHOLD_BYTES)
         {
             if futures::poll!(std::pin::pin!(segment.wait_until_complete())).is_pending() {
                 break;
             }
-            let Some(ReplySegment { replies: Ok(Some(replies)), bytes, .. }) = self.segments.pop_front()
+            let Some(ReplySegment { replies: Ok(Some(replies)), size_bytes, .. }) =
+                self.queued_segments.pop_front()
             else {
                 // Drop all later replies, because the client would match them to the wrong commands.
-                *self = Self { ready_replies: self.take_ready(), ..Self::default() };
+                *self = Self { ready_replies: self.take_ready_replies(), ..Self::default() };
                 return false;
             };
-            self.segment_bytes -= bytes;
-            self.append_ready(replies);
+            self.queued_segment_bytes -= size_bytes;
+            self.append_ready_replies(replies);
         }
         true
     }
 
-    fn append_ready(&mut self, replies: Vec<u8>) {
+    fn append_ready_replies(&mut self, replies: Vec<u8>) {
         if self.ready_replies.is_empty() {
             self.ready_replies = replies;
         } else {
@@ -204,7 +209,7 @@ impl Pipeline {
         }
     }
 
-    pub(super) fn take_ready(&mut self) -> Vec<u8> {
+    pub(super) fn take_ready_replies(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.ready_replies)
     }
 }

@@ -22,26 +22,27 @@ use bytes::Bytes;
 use sojourn_model::session::view::ContentEntry;
 use sojourn_model::session::{DecodeError, Name, SessionView, Value, ValueKind};
 use sojourn_service::service::keys::{
-    KEY_NAME_ATTRIBUTE, MEMBER_ORDER_ATTRIBUTE, SET_FIELD, VALUE_ATTRIBUTE,
+    JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, REDIS_SET_NAME, STRING_VALUE_ATTRIBUTE,
 };
 
-use super::json::{join_object, split_object, take_in_order};
+use super::json::{join_object, split_object, take_members_in_order};
 
 /// The record attributes in which Sojourn stores a key's string value, JSON member order and name. JSON
 /// members and hash fields are never stored under these attribute names.
-const RESERVED_ATTRIBUTES: [&str; 3] = [VALUE_ATTRIBUTE, MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE];
+const RESERVED_ATTRIBUTES: [&str; 3] =
+    [STRING_VALUE_ATTRIBUTE, JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE];
 /// The prefix that marks an escaped hash field name. A field name that is empty, reserved or not UTF-8 is not
 /// a valid attribute name, so it is stored as this prefix followed by the name in base64url.
 const ESCAPED_FIELD_PREFIX: &str = "redis.field:";
 /// The maximum number of members in a JSON object that is stored with one attribute per member. A larger
 /// object is stored as one string.
-const JSON_MEMBERS_MAX: usize = 200;
+const SPLIT_JSON_MEMBERS_MAX: usize = 200;
 
 pub(crate) type HashFields<'r> = BTreeMap<Cow<'r, [u8]>, Cow<'r, [u8]>>;
 pub(crate) type SetMembers = BTreeSet<Bytes>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Content<'r> {
+pub(crate) enum KeyContent<'r> {
     String(Cow<'r, [u8]>),
     /// A hash with at least one field.
     Hash(HashFields<'r>),
@@ -51,32 +52,32 @@ pub(crate) enum Content<'r> {
 
 /// Flags that describe how a Redis key is stored in its record.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct RecordLayout {
-    pub(super) has_key_name: bool,
+pub(super) struct RecordFlags {
+    pub(super) stores_key_name: bool,
     /// Whether a write must be compared with the whole record to find the entries that it removes. This is
     /// needed if the record stores a JSON object as separate members, or if concurrent writes have left
     /// content of several Redis types.
     pub(super) needs_full_diff: bool,
 }
 
-impl<'r> Content<'r> {
+impl<'r> KeyContent<'r> {
     /// Decodes a key's content from its record, together with flags that describe how the key is stored. The
     /// content is `None` if the last hash field or set member was removed.
     #[inline]
     pub(super) fn from_record(
         view: &mut SessionView<'r>,
-    ) -> Result<(Option<Self>, RecordLayout), DecodeError> {
-        let mut layout = RecordLayout::default();
+    ) -> Result<(Option<Self>, RecordFlags), DecodeError> {
+        let mut layout = RecordFlags::default();
         let mut string_value = None;
         let mut order = None;
         let mut attributes = Vec::new();
         let mut members = Vec::new();
         view.for_each_entry(&[""; 0], |entry| match entry {
-            ContentEntry::Attribute(VALUE_ATTRIBUTE, value) => string_value = Some(value.bytes),
-            ContentEntry::Attribute(KEY_NAME_ATTRIBUTE, _) => layout.has_key_name = true,
-            ContentEntry::Attribute(MEMBER_ORDER_ATTRIBUTE, value) => order = Some(value.bytes),
+            ContentEntry::Attribute(STRING_VALUE_ATTRIBUTE, value) => string_value = Some(value.bytes),
+            ContentEntry::Attribute(KEY_NAME_ATTRIBUTE, _) => layout.stores_key_name = true,
+            ContentEntry::Attribute(JSON_MEMBER_ORDER_ATTRIBUTE, value) => order = Some(value.bytes),
             ContentEntry::Attribute(name, value) => attributes.push((name, value.kind, value.bytes)),
-            ContentEntry::Set(SET_FIELD, present) => members = present,
+            ContentEntry::Set(REDIS_SET_NAME, present) => members = present,
             ContentEntry::Set(..) | ContentEntry::Counter(..) => {}
         })?;
         let types = [string_value.is_some(), !members.is_empty(), !attributes.is_empty()];
@@ -89,7 +90,7 @@ impl<'r> Content<'r> {
                 // concurrently.
                 let json = attributes.into_iter().filter(|(_, kind, _)| *kind == ValueKind::Json);
                 let mut others = json.map(|(name, _, value)| (name, value)).collect();
-                let ordered = take_in_order(str::from_utf8(order).unwrap_or_default(), &mut others);
+                let ordered = take_members_in_order(str::from_utf8(order).unwrap_or_default(), &mut others);
                 Some(Self::String(join_object(ordered.iter().chain(&others).copied()).into()))
             }
             _ if !members.is_empty() => Some(Self::Set(members.into_iter().collect())),
@@ -126,7 +127,7 @@ impl<'r> Content<'r> {
 
     /// Returns an upper bound on the extra bytes that a new record needs to encode the hash fields or set
     /// members. These bytes are in addition to [`Self::size_bytes`].
-    pub(super) fn overhead_bytes(&self) -> usize {
+    pub(super) fn encoding_overhead_bytes(&self) -> usize {
         match self {
             Self::String(_) => 0,
             Self::Hash(fields) => 16 * fields.len(),
@@ -139,9 +140,9 @@ impl<'r> Content<'r> {
     pub(super) fn into_attributes(self, merges_json: bool) -> Vec<(Name, Value)> {
         match self {
             Self::String(value) => {
-                merges_json.then(|| json_attributes(&value)).flatten().unwrap_or_else(|| {
+                merges_json.then(|| json_object_to_attributes(&value)).flatten().unwrap_or_else(|| {
                     vec![(
-                        VALUE_ATTRIBUTE.into(),
+                        STRING_VALUE_ATTRIBUTE.into(),
                         Value { kind: ValueKind::Data, bytes: value.into_owned().into() },
                     )]
                 })
@@ -157,12 +158,12 @@ impl<'r> Content<'r> {
 /// Splits a JSON object into one record attribute per member, plus an attribute that stores the member order.
 /// Returns `None` if `value` is not an object, is too large, has unusable member names, or could not be
 /// restored byte for byte.
-fn json_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
+fn json_object_to_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
     let members = split_object(value)?;
     let is_valid_name = |name: &str| !name.is_empty() && !RESERVED_ATTRIBUTES.contains(&name);
     let by_name = members
         .to_map()
-        .filter(|all| all.len() <= JSON_MEMBERS_MAX && all.keys().all(|name| is_valid_name(name)))?;
+        .filter(|all| all.len() <= SPLIT_JSON_MEMBERS_MAX && all.keys().all(|name| is_valid_name(name)))?;
     let json = |text: String| Value { kind: ValueKind::Json, bytes: text.into() };
     let order = serde_json::Value::from_iter(members.0.iter().map(|(name, _)| &**name)).to_string();
     // The order attribute stores all names a second time. Limit its size, so that the record stays within its
@@ -171,7 +172,7 @@ fn json_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
         return None;
     }
     let attributes = by_name.into_iter().map(|(name, value)| (name.into(), json(value.to_owned())));
-    Some(attributes.chain([(MEMBER_ORDER_ATTRIBUTE.into(), json(order))]).collect())
+    Some(attributes.chain([(JSON_MEMBER_ORDER_ATTRIBUTE.into(), json(order))]).collect())
 }
 
 /// Converts a hash field to the record attribute that stores it. A UTF-8 value is marked as text, so that

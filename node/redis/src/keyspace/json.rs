@@ -25,11 +25,14 @@ pub(super) fn split_object(text: &[u8]) -> Option<ObjectMembers<'_>> {
 }
 
 /// The name of an object member, and its value as JSON text.
-pub(super) type Member<'a> = (&'a str, &'a [u8]);
+pub(super) type JsonMember<'a> = (&'a str, &'a [u8]);
 
 /// Removes from `members` each member whose name is in `order`, a JSON array of names. Returns the removed
 /// members in that order. `members` must be sorted by name.
-pub(super) fn take_in_order<'a>(order: &str, members: &mut Vec<Member<'a>>) -> Vec<Member<'a>> {
+pub(super) fn take_members_in_order<'a>(
+    order: &str,
+    members: &mut Vec<JsonMember<'a>>,
+) -> Vec<JsonMember<'a>> {
     let mut ordered = Vec::with_capacity(members.len());
     for name in parse_name_array(order) {
         let Ok(index) = members.binary_search_by(|(candidate, _)| candidate.bytes().cmp(name.bytes())) else {
@@ -46,7 +49,7 @@ pub(super) fn take_in_order<'a>(order: &str, members: &mut Vec<Member<'a>>) -> V
 }
 
 /// Serializes members as a JSON object without whitespace, as `JSON.stringify` does.
-pub(super) fn join_object<'a>(members: impl Iterator<Item = Member<'a>> + Clone) -> Vec<u8> {
+pub(super) fn join_object<'a>(members: impl Iterator<Item = JsonMember<'a>> + Clone) -> Vec<u8> {
     let bytes: usize = members.clone().map(|(name, value)| name.len() + value.len() + r#""":,"#.len()).sum();
     let mut text = Vec::with_capacity(bytes + 1);
     text.push(b'{');

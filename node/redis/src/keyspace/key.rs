@@ -10,36 +10,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::session::Generation;
-use sojourn_service::service::keys::{KeyContext, KeyStatus, KeyView};
+use sojourn_service::service::keys::{KeyRequestContext, KeyStatus, KeyView};
 
-use super::content::{Content, HashFields, RecordLayout, SetMembers, attribute_name_len};
+use super::content::{HashFields, KeyContent, RecordFlags, SetMembers, attribute_name_len};
 use crate::error::{CommandResult, WRONG_TYPE_ERROR, error};
 
 /// The state of one Redis key during a transaction, including the changes that have not been committed yet.
 pub(crate) struct TransactionKey<'r> {
     pub(super) name: &'r [u8],
-    pub(super) context: &'r KeyContext<'r>,
-    pub(super) stored: StoredState<'r>,
-    pub(super) content: Option<Content<'r>>,
+    pub(super) key_context: &'r KeyRequestContext<'r>,
+    pub(super) stored_state: StoredKeyState<'r>,
+    pub(super) content: Option<KeyContent<'r>>,
     /// The time at which the key's TTL expires, in milliseconds since the Unix epoch. `None` if the key has
     /// no TTL.
     pub(super) expires_at_ms: Option<u64>,
-    pub(super) edits: KeyEdits,
+    pub(super) edits: KeyChanges,
 }
 
 /// The state of a key at the start of the transaction.
-pub(super) struct StoredState<'r> {
+pub(super) struct StoredKeyState<'r> {
     pub(super) status: KeyStatus,
     pub(super) generation: Generation,
     /// Whether the key's record can be reused after the key is deleted or expires. `false` if the record must
     /// stay readable for the previous release, whose data format does not support reuse.
-    pub(super) is_reusable: bool,
+    pub(super) is_record_reusable: bool,
     /// The key's encoded record, or `None` if the key is not live, for example because it has expired or was
     /// deleted. The record can be present but empty, if its last hash field or set member was removed.
     pub(super) live_record: Option<&'r Bytes>,
-    pub(super) exists: bool,
+    pub(super) has_content: bool,
     pub(super) has_ttl: bool,
-    pub(super) layout: RecordLayout,
+    pub(super) record_flags: RecordFlags,
     pub(super) principal: &'r str,
     /// The time at which the key expires even if its TTL is extended, in milliseconds since the Unix epoch.
     /// For an absent key, this is the latest such deadline that the key may get when it is created.
@@ -47,71 +47,78 @@ pub(super) struct StoredState<'r> {
 }
 
 #[derive(Default)]
-pub(super) struct KeyEdits {
+pub(super) struct KeyChanges {
     /// Whether a read command used the key before any command of this transaction wrote it.
-    pub(super) was_read: bool,
-    pub(super) is_written: bool,
+    pub(super) was_read_before_write: bool,
+    pub(super) is_content_written: bool,
     /// Whether the stored content was replaced as a whole, for example by a delete, a rename or a change of
     /// type.
-    pub(super) is_replaced: bool,
+    pub(super) is_content_replaced: bool,
     /// The names of the hash fields or set members that were written or removed.
-    pub(super) changed_names: BTreeSet<Bytes>,
-    pub(super) is_ttl_set: bool,
+    pub(super) changed_fields_or_members: BTreeSet<Bytes>,
+    pub(super) is_ttl_changed: bool,
     /// Whether the transaction made the key expire by setting its expiry time in the past. Unlike a delete,
     /// this does not count as a logout.
     pub(super) has_expired: bool,
     pub(super) is_deleted: bool,
     /// Whether the key had content when it was deleted.
-    pub(super) has_deleted_content: bool,
+    pub(super) was_deleted_with_content: bool,
     /// Whether subscribers should receive a `del` event for the key.
     pub(super) emits_del_event: bool,
 }
 
 impl<'r> TransactionKey<'r> {
     #[inline(always)]
-    pub(super) fn absent(name: &'r [u8], context: &'r KeyContext<'r>) -> Self {
-        let stored = StoredState {
-            status: KeyStatus::Unknown,
+    pub(super) fn new_absent(name: &'r [u8], key_context: &'r KeyRequestContext<'r>) -> Self {
+        let stored_state = StoredKeyState {
+            status: KeyStatus::NoRecord,
             generation: Generation::NONE,
-            is_reusable: true,
+            is_record_reusable: true,
             live_record: None,
-            exists: false,
+            has_content: false,
             has_ttl: false,
-            layout: RecordLayout::default(),
+            record_flags: RecordFlags::default(),
             principal: "",
             absolute_deadline_ms: None,
         };
-        Self { name, context, stored, content: None, expires_at_ms: None, edits: KeyEdits::default() }
+        Self {
+            name,
+            key_context,
+            stored_state,
+            content: None,
+            expires_at_ms: None,
+            edits: KeyChanges::default(),
+        }
     }
 
     /// Loads the key's stored content, TTL and status from `key_view`. The key must have just been created by
     /// [`Self::new_absent`].
     #[inline]
-    pub(crate) fn load<'o: 'r>(&mut self, opened: &mut KeyView<'o>) -> CommandResult<()> {
-        self.stored.status = opened.status;
-        self.stored.generation = opened.generation;
-        self.stored.is_reusable = opened.is_reusable;
-        self.stored.absolute_deadline_ms = opened.deadline_ms_max;
-        if let Some(live) = &mut opened.live {
-            (self.content, self.stored.layout) =
-                Content::from_record(&mut live.view).map_err(Failure::from)?;
-            self.stored.live_record = Some(live.view.record());
-            self.stored.exists = self.content.is_some();
-            self.stored.principal = live.principal;
-            self.stored.absolute_deadline_ms = live.absolute_deadline_ms();
+    pub(crate) fn load_stored_state<'o: 'r>(&mut self, key_view: &mut KeyView<'o>) -> CommandResult<()> {
+        self.stored_state.status = key_view.status;
+        self.stored_state.generation = key_view.generation;
+        self.stored_state.is_record_reusable = key_view.is_record_reusable;
+        self.stored_state.absolute_deadline_ms = key_view.absolute_deadline_ms_max;
+        if let Some(live) = &mut key_view.live_key {
+            (self.content, self.stored_state.record_flags) =
+                KeyContent::from_record(&mut live.record_view).map_err(Failure::from)?;
+            self.stored_state.live_record = Some(live.record_view.record());
+            self.stored_state.has_content = self.content.is_some();
+            self.stored_state.principal = live.principal;
+            self.stored_state.absolute_deadline_ms = live.absolute_deadline_ms();
             self.expires_at_ms = live.expires_at_ms();
-            self.stored.has_ttl = self.expires_at_ms.is_some();
+            self.stored_state.has_ttl = self.expires_at_ms.is_some();
         }
         Ok(())
     }
 
     /// Records that a read command used the key. A read after the transaction's own write is ignored, because
     /// it does not see the stored state.
-    pub(crate) fn mark_read(&mut self) {
-        self.edits.was_read |= !self.edits.is_written;
+    pub(crate) fn mark_as_read(&mut self) {
+        self.edits.was_read_before_write |= !self.edits.is_content_written;
     }
 
-    pub(crate) fn content(&self) -> Option<&Content<'r>> {
+    pub(crate) fn content(&self) -> Option<&KeyContent<'r>> {
         self.content.as_ref()
     }
 
@@ -122,7 +129,7 @@ impl<'r> TransactionKey<'r> {
     pub(crate) fn as_string(&self) -> CommandResult<Option<&[u8]>> {
         match &self.content {
             None => Ok(None),
-            Some(Content::String(value)) => Ok(Some(value)),
+            Some(KeyContent::String(value)) => Ok(Some(value)),
             Some(_) => error(WRONG_TYPE_ERROR),
         }
     }
@@ -130,7 +137,7 @@ impl<'r> TransactionKey<'r> {
     pub(crate) fn as_hash(&self) -> CommandResult<Option<&HashFields<'r>>> {
         match &self.content {
             None => Ok(None),
-            Some(Content::Hash(fields)) => Ok(Some(fields)),
+            Some(KeyContent::Hash(fields)) => Ok(Some(fields)),
             Some(_) => error(WRONG_TYPE_ERROR),
         }
     }
@@ -138,7 +145,7 @@ impl<'r> TransactionKey<'r> {
     pub(crate) fn as_set(&self) -> CommandResult<Option<&SetMembers>> {
         match &self.content {
             None => Ok(None),
-            Some(Content::Set(members)) => Ok(Some(members)),
+            Some(KeyContent::Set(members)) => Ok(Some(members)),
             Some(_) => error(WRONG_TYPE_ERROR),
         }
     }
@@ -147,12 +154,12 @@ impl<'r> TransactionKey<'r> {
     /// earliest of three times: the end of its TTL, the end of its maximum lifetime, and the timeout that its
     /// namespace's policy sets.
     pub(crate) fn effective_expiry_ms(&self) -> Option<u64> {
-        let is_same_generation = self.stored.live_record.is_some() && !self.edits.is_deleted;
-        let by_policy = match self.stored.status {
-            KeyStatus::Live { policy_expires_at_ms } if !self.edits.is_ttl_set => policy_expires_at_ms,
+        let is_same_generation = self.stored_state.live_record.is_some() && !self.edits.is_deleted;
+        let by_policy = match self.stored_state.status {
+            KeyStatus::Live { policy_expires_at_ms } if !self.edits.is_ttl_changed => policy_expires_at_ms,
             _ => None,
         };
-        let absolute = self.stored.absolute_deadline_ms.filter(|_| is_same_generation);
+        let absolute = self.stored_state.absolute_deadline_ms.filter(|_| is_same_generation);
         [self.expires_at_ms, by_policy, absolute].into_iter().flatten().min()
     }
 
@@ -160,10 +167,10 @@ impl<'r> TransactionKey<'r> {
     /// TTL, the key expires no later than that in either case. A time in the past expires the key
     /// immediately.
     pub(crate) fn set_expiry(&mut self, at_ms: Option<u64>) {
-        let KeyContext { now_ms, limits, .. } = self.context;
+        let KeyRequestContext { now_ms, limits, .. } = self.key_context;
         let latest_ms = limits.ttl_ms_max.map(|ttl_ms| now_ms.saturating_add(ttl_ms));
         self.expires_at_ms = at_ms.into_iter().chain(latest_ms).min();
-        self.edits.is_ttl_set = true;
+        self.edits.is_ttl_changed = true;
         if self.expires_at_ms.is_some_and(|at_ms| at_ms <= *now_ms) {
             self.take_content();
             self.edits.has_expired = true;
@@ -171,41 +178,46 @@ impl<'r> TransactionKey<'r> {
     }
 
     pub(crate) fn check_string_size(&self, bytes: usize) -> CommandResult<()> {
-        let limits = &self.context.limits;
-        check_limit("a string", bytes, limits.value_bytes_max.min(limits.key_bytes_max), "bytes")
+        let limits = &self.key_context.limits;
+        check_size_limit("a string", bytes, limits.value_bytes_max.min(limits.content_bytes_max), "bytes")
     }
 
     /// Replaces the key's content with a string. An existing key keeps its TTL.
     pub(crate) fn set_string(&mut self, value: Vec<u8>) -> CommandResult<()> {
         self.check_string_size(value.len())?;
-        self.edits.is_replaced |= !matches!(self.content, Some(Content::String(_)));
+        self.edits.is_content_replaced |= !matches!(self.content, Some(KeyContent::String(_)));
         self.begin_write();
-        self.content = Some(Content::String(Cow::Owned(value)));
+        self.content = Some(KeyContent::String(Cow::Owned(value)));
         Ok(())
     }
 
     /// Sets hash fields, and returns the number of fields that did not exist before.
-    pub(crate) fn set_fields(&mut self, pairs: BTreeMap<&[u8], &[u8]>) -> CommandResult<usize> {
-        let limits = self.context.limits;
+    pub(crate) fn set_hash_fields(&mut self, pairs: BTreeMap<&[u8], &[u8]>) -> CommandResult<usize> {
+        let limits = self.key_context.limits;
         let fields = self.as_hash()?;
-        let mut bytes = self.content.as_ref().map_or(0, Content::size_bytes);
+        let mut bytes = self.content.as_ref().map_or(0, KeyContent::size_bytes);
         let mut added = 0;
         for (field, value) in &pairs {
-            check_limit("a hash field value", value.len(), limits.value_bytes_max, "bytes")?;
+            check_size_limit("a hash field value", value.len(), limits.value_bytes_max, "bytes")?;
             let old = fields.and_then(|fields| fields.get(*field));
             bytes = bytes + value.len() + old.map_or(attribute_name_len(field), |_| 0)
                 - old.map_or(0, |old| old.len());
             added += usize::from(old.is_none());
         }
-        check_limit("a hash", bytes, limits.key_bytes_max, "bytes")?;
+        check_size_limit("a hash", bytes, limits.content_bytes_max, "bytes")?;
         // Only new fields are checked against the limit, so existing fields can still be updated in a hash
         // that exceeds it.
         if added > 0 {
-            check_limit("a hash", fields.map_or(0, HashFields::len) + added, limits.fields_max, "fields")?;
+            check_size_limit(
+                "a hash",
+                fields.map_or(0, HashFields::len) + added,
+                limits.hash_fields_max,
+                "fields",
+            )?;
         }
         self.begin_write();
-        self.edits.changed_names.extend(pairs.keys().map(|field| Bytes::copy_from_slice(field)));
-        if let Content::Hash(fields) = self.content.get_or_insert(Content::Hash(HashFields::new())) {
+        self.edits.changed_fields_or_members.extend(pairs.keys().map(|field| Bytes::copy_from_slice(field)));
+        if let KeyContent::Hash(fields) = self.content.get_or_insert(KeyContent::Hash(HashFields::new())) {
             fields.extend(
                 pairs.into_iter().map(|(field, value)| (field.to_vec().into(), value.to_vec().into())),
             );
@@ -214,8 +226,8 @@ impl<'r> TransactionKey<'r> {
     }
 
     /// Adds members to a set, and returns the number of members that were not present before.
-    pub(crate) fn add_members(&mut self, members: &[&[u8]]) -> CommandResult<usize> {
-        let limits = self.context.limits;
+    pub(crate) fn add_set_members(&mut self, members: &[&[u8]]) -> CommandResult<usize> {
+        let limits = self.key_context.limits;
         let present = self.as_set()?;
         let is_new = |member: &&&[u8]| present.is_none_or(|present| !present.contains(**member));
         let new: SetMembers =
@@ -224,13 +236,18 @@ impl<'r> TransactionKey<'r> {
         if added == 0 {
             return Ok(0);
         }
-        let bytes =
-            self.content.as_ref().map_or(0, Content::size_bytes) + new.iter().map(Bytes::len).sum::<usize>();
-        check_limit("a set", bytes, limits.key_bytes_max, "bytes")?;
-        check_limit("a set", present.map_or(0, SetMembers::len) + added, limits.members_max, "members")?;
+        let bytes = self.content.as_ref().map_or(0, KeyContent::size_bytes)
+            + new.iter().map(Bytes::len).sum::<usize>();
+        check_size_limit("a set", bytes, limits.content_bytes_max, "bytes")?;
+        check_size_limit(
+            "a set",
+            present.map_or(0, SetMembers::len) + added,
+            limits.set_members_max,
+            "members",
+        )?;
         self.begin_write();
-        self.edits.changed_names.extend(new.iter().cloned());
-        if let Content::Set(present) = self.content.get_or_insert(Content::Set(SetMembers::new())) {
+        self.edits.changed_fields_or_members.extend(new.iter().cloned());
+        if let KeyContent::Set(present) = self.content.get_or_insert(KeyContent::Set(SetMembers::new())) {
             present.extend(new);
         }
         Ok(added)
@@ -238,18 +255,18 @@ impl<'r> TransactionKey<'r> {
 
     /// Removes hash fields or set members, and returns the number removed. The key ceases to exist when its
     /// last entry is removed.
-    pub(crate) fn remove_entries(&mut self, names: &[&[u8]]) -> usize {
+    pub(crate) fn remove_fields_or_members(&mut self, names: &[&[u8]]) -> usize {
         let mut removed = 0;
         for name in names {
             let (was_present, is_empty) = match &mut self.content {
-                Some(Content::Hash(fields)) => (fields.remove(*name).is_some(), fields.is_empty()),
-                Some(Content::Set(members)) => (members.remove(*name), members.is_empty()),
+                Some(KeyContent::Hash(fields)) => (fields.remove(*name).is_some(), fields.is_empty()),
+                Some(KeyContent::Set(members)) => (members.remove(*name), members.is_empty()),
                 _ => break,
             };
             if was_present {
                 removed += 1;
-                self.edits.is_written = true;
-                self.edits.changed_names.insert(Bytes::copy_from_slice(name));
+                self.edits.is_content_written = true;
+                self.edits.changed_fields_or_members.insert(Bytes::copy_from_slice(name));
             }
             if is_empty {
                 self.take_content();
@@ -261,29 +278,29 @@ impl<'r> TransactionKey<'r> {
 
     /// Deletes the key, and returns whether it existed. For a session key, a delete is a logout.
     pub(crate) fn delete(&mut self) -> bool {
-        let existed = self.move_out().is_some();
+        let existed = self.take_for_rename().is_some();
         self.edits.emits_del_event |= existed;
         existed
     }
 
     /// Deletes the key, and returns its content and expiry time so that they can be moved to another key.
-    pub(crate) fn move_out(&mut self) -> Option<(Content<'r>, Option<u64>)> {
+    pub(crate) fn take_for_rename(&mut self) -> Option<(KeyContent<'r>, Option<u64>)> {
         let expires_at_ms = self.expires_at_ms;
         self.edits.is_deleted = true;
-        self.edits.has_deleted_content |= self.exists();
+        self.edits.was_deleted_with_content |= self.exists();
         Some((self.take_content()?, expires_at_ms))
     }
 
     /// Replaces the key's content and expiry time with those of a renamed key.
-    pub(crate) fn move_in(&mut self, content: Content<'r>, expires_at_ms: Option<u64>) {
+    pub(crate) fn replace_from_rename(&mut self, content: KeyContent<'r>, expires_at_ms: Option<u64>) {
         self.begin_write();
-        self.edits.is_replaced = true;
+        self.edits.is_content_replaced = true;
         self.content = Some(content);
         self.set_expiry(expires_at_ms);
     }
 
-    fn take_content(&mut self) -> Option<Content<'r>> {
-        self.edits.is_replaced = true;
+    fn take_content(&mut self) -> Option<KeyContent<'r>> {
+        self.edits.is_content_replaced = true;
         self.content.take()
     }
 
@@ -293,12 +310,12 @@ impl<'r> TransactionKey<'r> {
             // namespace's maximum TTL.
             self.set_expiry(None);
         }
-        self.edits.is_written = true;
+        self.edits.is_content_written = true;
         self.edits.has_expired = false;
     }
 }
 
-fn check_limit(subject: &str, actual: usize, limit: usize, unit: &str) -> CommandResult<()> {
+fn check_size_limit(subject: &str, actual: usize, limit: usize, unit: &str) -> CommandResult<()> {
     if actual > limit {
         return error(format!(
             "ERR {subject} may have at most {limit} {unit}, but this command would result in {actual} \

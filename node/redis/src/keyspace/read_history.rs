@@ -24,7 +24,7 @@ impl ReadHistory {
     /// Records which generation (version) of a key the connection has read. `None` means that the connection
     /// found the key absent, or deleted it.
     pub(super) fn record_read(&mut self, database: u32, name: &[u8], generation: Option<Generation>) {
-        let id = hash_key(database, name);
+        let id = hash_key_name(database, name);
         self.older_reads.remove(&id);
         match generation {
             Some(generation) => self.recent_reads.insert(id, generation),
@@ -36,11 +36,11 @@ impl ReadHistory {
     }
 
     pub(super) fn last_read_generation(&self, database: u32, name: &[u8]) -> Option<Generation> {
-        let id = hash_key(database, name);
+        let id = hash_key_name(database, name);
         self.recent_reads.get(&id).or_else(|| self.older_reads.get(&id)).copied()
     }
 }
 
-fn hash_key(database: u32, name: &[u8]) -> u128 {
+fn hash_key_name(database: u32, name: &[u8]) -> u128 {
     xxh3_128_with_seed(name, database.into())
 }

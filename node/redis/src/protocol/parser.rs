@@ -13,55 +13,55 @@ use bytes::Bytes;
 const LINE_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of digits in a RESP length header, such as `$5`. Without this limit, a client could
 /// fill the buffer with leading zeros.
-const DIGITS_MAX: usize = 18;
+const LENGTH_HEADER_DIGITS_MAX: usize = 18;
 /// The capacity to which the parser shrinks its list of argument positions when a connection becomes idle.
-const IDLE_PARTS_CAPACITY: usize = 128;
+const IDLE_ARGUMENT_LIST_CAPACITY: usize = 128;
 const RECEIVE_BUFFER_BYTES: usize = 12 << 10;
 
 /// The limits that the parser enforces on incoming commands.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommandLimits {
     /// The maximum number of arguments in a command, including the command name.
-    pub(crate) parts_max: usize,
+    pub(crate) arguments_per_command_max: usize,
     /// The maximum total size of a command's name and arguments, in bytes.
-    pub(crate) bytes_max: usize,
+    pub(crate) bytes_per_command_max: usize,
     /// The maximum number of commands that are parsed ahead of their execution.
-    pub(crate) read_ahead_max: usize,
+    pub(crate) read_ahead_commands_max: usize,
 }
 
 /// An incremental command parser that buffers the received commands until they are executed. The input may be
 /// split at any byte.
 #[derive(Debug, Default)]
 pub(crate) struct CommandReader {
-    input: Vec<u8>,
+    receive_buffer: Vec<u8>,
     /// The offset in `receive_buffer` up to which the bytes have been parsed.
     parse_offset: usize,
     /// The byte range in `receive_buffer` of each parsed command name and argument.
-    part_ranges: Vec<Range<usize>>,
+    argument_ranges: Vec<Range<usize>>,
     /// The fully parsed commands that have not been executed yet. Each command is a range of indexes into
     /// `argument_ranges`.
-    commands: VecDeque<Range<usize>>,
+    complete_commands: VecDeque<Range<usize>>,
     /// The index in `argument_ranges` of the first entry of the command that is still being received.
-    partial_command_start: usize,
+    partial_command_start_index: usize,
     /// The number of arguments that have yet to be parsed for the command that is still being received.
-    parts_left: usize,
+    missing_argument_count: usize,
     partial_command_bytes: usize,
     /// A protocol error in the input after the last complete command. It is reported only once the commands
     /// before it have been consumed.
-    error: Option<String>,
+    pending_protocol_error: Option<String>,
 }
 
 /// A command's name and arguments, borrowed from the receive buffer.
 #[derive(Clone, Copy)]
 pub(crate) struct RawCommand<'a> {
-    input: &'a [u8],
-    ranges: &'a [Range<usize>],
+    receive_buffer: &'a [u8],
+    argument_ranges: &'a [Range<usize>],
 }
 
 impl<'a> RawCommand<'a> {
     #[inline]
     pub(crate) fn iter(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
-        self.ranges.iter().map(move |range| &self.input[range.clone()])
+        self.argument_ranges.iter().map(move |range| &self.receive_buffer[range.clone()])
     }
 }
 
@@ -71,18 +71,20 @@ impl CommandReader {
     ///
     /// If no input is left afterward, the buffer is freed. Idle connections therefore need no buffer, and
     /// active connections reuse the same few allocations, which stay in the CPU cache.
-    pub(crate) fn receive<T>(&mut self, receive: impl FnOnce(&mut Vec<u8>) -> T) -> T {
-        let consumed = self.part_ranges.first().map_or(self.parse_offset, |part| part.start);
+    pub(crate) fn receive_input<T>(&mut self, receive: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        let consumed = self.argument_ranges.first().map_or(self.parse_offset, |part| part.start);
         if consumed > 0 {
-            self.input.drain(..consumed);
-            self.part_ranges.iter_mut().for_each(|part| *part = part.start - consumed..part.end - consumed);
+            self.receive_buffer.drain(..consumed);
+            self.argument_ranges
+                .iter_mut()
+                .for_each(|part| *part = part.start - consumed..part.end - consumed);
             self.parse_offset -= consumed;
         }
-        self.input.reserve(RECEIVE_BUFFER_BYTES);
-        let received = receive(&mut self.input);
-        if self.input.is_empty() {
-            self.input = Vec::new();
-            self.part_ranges.shrink_to(IDLE_PARTS_CAPACITY);
+        self.receive_buffer.reserve(RECEIVE_BUFFER_BYTES);
+        let received = receive(&mut self.receive_buffer);
+        if self.receive_buffer.is_empty() {
+            self.receive_buffer = Vec::new();
+            self.argument_ranges.shrink_to(IDLE_ARGUMENT_LIST_CAPACITY);
         }
         received
     }
@@ -93,47 +95,53 @@ impl CommandReader {
     /// Returns the Redis error text if the input is malformed or exceeds a limit. The rest of the input
     /// cannot be parsed after an error.
     pub(crate) fn parse_commands(&mut self, limits: CommandLimits) -> Result<bool, String> {
-        if self.commands.is_empty() && self.error.is_none() {
-            self.part_ranges.drain(..std::mem::take(&mut self.partial_command_start));
-            self.error = self.parse_ahead(limits).err();
+        if self.complete_commands.is_empty() && self.pending_protocol_error.is_none() {
+            self.argument_ranges.drain(..std::mem::take(&mut self.partial_command_start_index));
+            self.pending_protocol_error = self.parse_buffered_commands(limits).err();
         }
-        if self.commands.is_empty() { self.error.clone().map_or(Ok(false), Err) } else { Ok(true) }
+        if self.complete_commands.is_empty() {
+            self.pending_protocol_error.clone().map_or(Ok(false), Err)
+        } else {
+            Ok(true)
+        }
     }
 
     /// Returns the memory that the buffers use, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.input.capacity() + self.part_ranges.capacity() * size_of::<Range<usize>>()
+        self.receive_buffer.capacity() + self.argument_ranges.capacity() * size_of::<Range<usize>>()
     }
 
     /// Iterates over the complete commands that have not been consumed yet.
     #[inline]
     pub(crate) fn commands(&self) -> impl Iterator<Item = RawCommand<'_>> {
-        self.commands
-            .iter()
-            .map(|parts| RawCommand { input: &self.input, ranges: &self.part_ranges[parts.clone()] })
+        self.complete_commands.iter().map(|parts| RawCommand {
+            receive_buffer: &self.receive_buffer,
+            argument_ranges: &self.argument_ranges[parts.clone()],
+        })
     }
 
     /// Removes the first `count` commands from the queue.
-    pub(crate) fn consume(&mut self, count: usize) {
-        self.commands.drain(..count);
+    pub(crate) fn consume_commands(&mut self, count: usize) {
+        self.complete_commands.drain(..count);
     }
 
     /// Removes the first command and returns a copy of it. Copying ensures that a retained argument does not
     /// keep the whole buffer alive.
     pub(crate) fn pop_command(&mut self) -> Vec<Bytes> {
-        let parts = &self.part_ranges[self.commands.pop_front().unwrap_or_default()];
-        parts.iter().map(|part| Bytes::copy_from_slice(&self.input[part.clone()])).collect()
+        let parts = &self.argument_ranges[self.complete_commands.pop_front().unwrap_or_default()];
+        parts.iter().map(|part| Bytes::copy_from_slice(&self.receive_buffer[part.clone()])).collect()
     }
 
-    fn parse_ahead(&mut self, limits: CommandLimits) -> Result<(), String> {
-        while self.commands.len() < limits.read_ahead_max
-            && (self.parts_left > 0 || self.begin_command(limits)?)
+    fn parse_buffered_commands(&mut self, limits: CommandLimits) -> Result<(), String> {
+        while self.complete_commands.len() < limits.read_ahead_commands_max
+            && (self.missing_argument_count > 0 || self.parse_first_command_line(limits)?)
             && self.parse_bulk_strings(limits)?
         {
             // Redis ignores empty commands.
-            if self.partial_command_start < self.part_ranges.len() {
-                self.commands.push_back(self.partial_command_start..self.part_ranges.len());
-                self.partial_command_start = self.part_ranges.len();
+            if self.partial_command_start_index < self.argument_ranges.len() {
+                self.complete_commands
+                    .push_back(self.partial_command_start_index..self.argument_ranges.len());
+                self.partial_command_start_index = self.argument_ranges.len();
             }
         }
         Ok(())
@@ -141,18 +149,20 @@ impl CommandReader {
 
     /// Parses the first line of a command, which is either a RESP array header or a whole plain-text (inline)
     /// command. Returns `false` if the line is incomplete.
-    fn begin_command(&mut self, limits: CommandLimits) -> Result<bool, String> {
-        let Some((line, line_bytes)) = first_line(&self.input[self.parse_offset..])? else {
+    fn parse_first_command_line(&mut self, limits: CommandLimits) -> Result<bool, String> {
+        let Some((line, line_bytes)) = first_line(&self.receive_buffer[self.parse_offset..])? else {
             return Ok(false);
         };
         if line.first() == Some(&b'*') {
-            let count = parse_header_number(line).filter(|count| *count <= limits.parts_max as i64);
+            let count =
+                parse_header_number(line).filter(|count| *count <= limits.arguments_per_command_max as i64);
             let count = count.ok_or("Protocol error: invalid multibulk length")?;
-            (self.parts_left, self.partial_command_bytes) = (usize::try_from(count).unwrap_or(0), 0);
+            (self.missing_argument_count, self.partial_command_bytes) =
+                (usize::try_from(count).unwrap_or(0), 0);
         } else {
             let line = self.parse_offset..self.parse_offset + line.len();
-            self.part_ranges.extend(
-                split_inline_command(&mut self.input, line)
+            self.argument_ranges.extend(
+                split_inline_command(&mut self.receive_buffer, line)
                     .ok_or("Protocol error: unbalanced quotes in request")?,
             );
         }
@@ -162,27 +172,28 @@ impl CommandReader {
 
     /// Parses the remaining bulk strings of the current command. Returns `false` if more input is needed.
     fn parse_bulk_strings(&mut self, limits: CommandLimits) -> Result<bool, String> {
-        while self.parts_left > 0 {
-            let Some((length, line_bytes)) = parse_bulk_header(&self.input[self.parse_offset..])? else {
+        while self.missing_argument_count > 0 {
+            let Some((length, line_bytes)) = parse_bulk_header(&self.receive_buffer[self.parse_offset..])?
+            else {
                 return Ok(false);
             };
-            if self.partial_command_bytes.saturating_add(length) > limits.bytes_max {
-                let bytes_max = limits.bytes_max;
+            if self.partial_command_bytes.saturating_add(length) > limits.bytes_per_command_max {
+                let bytes_max = limits.bytes_per_command_max;
                 return Err(format!(
                     "Protocol error: invalid bulk length; a command may have at most {bytes_max} bytes"
                 ));
             }
             let part = self.parse_offset + line_bytes..self.parse_offset + line_bytes + length;
-            match self.input.get(part.end..part.end + 2) {
+            match self.receive_buffer.get(part.end..part.end + 2) {
                 Some(b"\r\n") => {}
                 Some(_) => {
                     return Err("Protocol error: a bulk string is longer than its declared length".to_owned());
                 }
                 None => return Ok(false),
             }
-            (self.parse_offset, self.partial_command_bytes, self.parts_left) =
-                (part.end + 2, self.partial_command_bytes + length, self.parts_left - 1);
-            self.part_ranges.push(part);
+            (self.parse_offset, self.partial_command_bytes, self.missing_argument_count) =
+                (part.end + 2, self.partial_command_bytes + length, self.missing_argument_count - 1);
+            self.argument_ranges.push(part);
         }
         Ok(true)
     }
@@ -235,7 +246,9 @@ fn parse_header_number(line: &[u8]) -> Option<i64> {
         [b'+', digits @ ..] | digits => (1, digits),
     };
     let add = |number, digit: &u8| digit.is_ascii_digit().then(|| 10 * number + i64::from(digit - b'0'));
-    (1..=DIGITS_MAX).contains(&digits.len()).then(|| Some(sign * digits.iter().try_fold(0, add)?))?
+    (1..=LENGTH_HEADER_DIGITS_MAX)
+        .contains(&digits.len())
+        .then(|| Some(sign * digits.iter().try_fold(0, add)?))?
 }
 
 /// Splits an inline command at whitespace outside of single or double quotes, and returns the range of each
@@ -266,7 +279,11 @@ mod tests {
 
     use super::*;
 
-    const LIMITS: CommandLimits = CommandLimits { parts_max: 9, bytes_max: 1_000, read_ahead_max: 3 };
+    const LIMITS: CommandLimits = CommandLimits {
+        arguments_per_command_max: 9,
+        bytes_per_command_max: 1_000,
+        read_ahead_commands_max: 3,
+    };
 
     fn encode_command(command: &[Vec<u8>]) -> Vec<u8> {
         let mut bytes = format!("*{}\r\n", command.len()).into_bytes();
@@ -284,7 +301,7 @@ mod tests {
         let mut reader = CommandReader::default();
         let mut commands = Vec::new();
         for piece in bytes.chunks(piece) {
-            reader.receive(|input| input.extend_from_slice(piece));
+            reader.receive_input(|input| input.extend_from_slice(piece));
             loop {
                 match reader.parse_commands(LIMITS) {
                     Ok(true) => commands.push(reader.pop_command()),
@@ -352,11 +369,11 @@ mod tests {
     #[test]
     fn idle_reader_frees_its_buffer() {
         let mut reader = CommandReader::default();
-        reader.receive(|input| input.extend(b"PING\r\n*0\r\n\r\n"));
+        reader.receive_input(|input| input.extend(b"PING\r\n*0\r\n\r\n"));
         assert!(reader.parse_commands(LIMITS).unwrap());
-        reader.consume(1);
+        reader.consume_commands(1);
         assert!(!reader.parse_commands(LIMITS).unwrap());
-        reader.receive(|_| ());
-        assert_eq!(reader.input.capacity(), 0);
+        reader.receive_input(|_| ());
+        assert_eq!(reader.receive_buffer.capacity(), 0);
     }
 }

@@ -25,7 +25,7 @@ pub(crate) enum Reply {
     Error(String),
     Integer(i64),
     /// A binary-safe bulk string.
-    Bulk(Bytes),
+    BulkString(Bytes),
     /// A null bulk string, such as the reply to `GET` for a missing key.
     Nil,
     /// A null array, such as the reply to an aborted `EXEC`.
@@ -51,13 +51,13 @@ impl Reply {
 
     /// Creates a bulk string reply.
     pub(crate) fn bulk(text: impl Into<Bytes>) -> Self {
-        Self::Bulk(text.into())
+        Self::BulkString(text.into())
     }
 
     /// Returns the approximate memory size of the reply, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let content = match self {
-            Self::Bulk(bytes) => bytes.len(),
+            Self::BulkString(bytes) => bytes.len(),
             Self::SimpleString(text) => text.len(),
             Self::Error(text) | Self::VerbatimString(text) => text.len(),
             Self::Array(items) | Self::Set(items) | Self::Push(items) => {
@@ -73,33 +73,33 @@ impl Reply {
 
     /// Encodes `bytes` as a RESP bulk string and appends it to `out`. This avoids copying the bytes into a
     /// `Reply` first.
-    pub(crate) fn write_bulk(bytes: &[u8], out: &mut Vec<u8>) {
-        put_bulk(out, b'$', bytes);
+    pub(crate) fn encode_bulk_string(bytes: &[u8], out: &mut Vec<u8>) {
+        append_length_prefixed_bytes(out, b'$', bytes);
     }
 
     /// Encodes the reply in the given protocol version and appends it to `out`.
-    pub(crate) fn write(&self, version: ProtocolVersion, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, version: ProtocolVersion, out: &mut Vec<u8>) {
         match self {
-            Self::SimpleString(Cow::Borrowed(word)) => put_line(out, b'+', word.as_bytes()),
+            Self::SimpleString(Cow::Borrowed(word)) => append_line(out, b'+', word.as_bytes()),
             // Replace line breaks, because text from a script or a client could otherwise inject another
             // reply.
             Self::SimpleString(Cow::Owned(text)) => {
-                put_line(out, b'+', text.replace(['\r', '\n'], " ").as_bytes())
+                append_line(out, b'+', text.replace(['\r', '\n'], " ").as_bytes())
             }
-            Self::Error(message) => put_line(out, b'-', message.replace(['\r', '\n'], " ").as_bytes()),
-            Self::Integer(number) => put_number(out, b':', *number),
-            Self::Bulk(bytes) => Self::write_bulk(bytes, out),
+            Self::Error(message) => append_line(out, b'-', message.replace(['\r', '\n'], " ").as_bytes()),
+            Self::Integer(number) => append_number_line(out, b':', *number),
+            Self::BulkString(bytes) => Self::encode_bulk_string(bytes, out),
             Self::Nil | Self::NilArray if version == ProtocolVersion::Resp3 => out.put_slice(b"_\r\n"),
             Self::Nil => out.put_slice(b"$-1\r\n"),
             Self::NilArray => out.put_slice(b"*-1\r\n"),
-            Self::Array(items) => put_aggregate(out, b'*', items, version),
-            Self::Set(items) => put_aggregate(
+            Self::Array(items) => append_aggregate(out, b'*', items, version),
+            Self::Set(items) => append_aggregate(
                 out,
                 if version == ProtocolVersion::Resp3 { b'~' } else { b'*' },
                 items,
                 version,
             ),
-            Self::Push(items) => put_aggregate(
+            Self::Push(items) => append_aggregate(
                 out,
                 if version == ProtocolVersion::Resp3 { b'>' } else { b'*' },
                 items,
@@ -111,37 +111,37 @@ impl Reply {
                 } else {
                     (b'*', 2 * entries.len())
                 };
-                put_number(out, kind, items);
+                append_number_line(out, kind, items);
                 for (name, value) in entries {
-                    name.write(version, out);
-                    value.write(version, out);
+                    name.encode(version, out);
+                    value.encode(version, out);
                 }
             }
             Self::VerbatimString(text) if version == ProtocolVersion::Resp3 => {
-                put_bulk(out, b'=', &[b"txt:", text.as_bytes()].concat());
+                append_length_prefixed_bytes(out, b'=', &[b"txt:", text.as_bytes()].concat());
             }
-            Self::VerbatimString(text) => put_bulk(out, b'$', text.as_bytes()),
+            Self::VerbatimString(text) => append_length_prefixed_bytes(out, b'$', text.as_bytes()),
         }
     }
 }
 
-fn put_aggregate(out: &mut Vec<u8>, type_byte: u8, items: &[Reply], version: ProtocolVersion) {
-    put_number(out, type_byte, items.len());
-    items.iter().for_each(|item| item.write(version, out));
+fn append_aggregate(out: &mut Vec<u8>, type_byte: u8, items: &[Reply], version: ProtocolVersion) {
+    append_number_line(out, type_byte, items.len());
+    items.iter().for_each(|item| item.encode(version, out));
 }
 
-fn put_number(out: &mut Vec<u8>, type_byte: u8, number: impl itoa::Integer) {
-    put_line(out, type_byte, itoa::Buffer::new().format(number).as_bytes());
+fn append_number_line(out: &mut Vec<u8>, type_byte: u8, number: impl itoa::Integer) {
+    append_line(out, type_byte, itoa::Buffer::new().format(number).as_bytes());
 }
 
-fn put_line(out: &mut Vec<u8>, type_byte: u8, line: &[u8]) {
+fn append_line(out: &mut Vec<u8>, type_byte: u8, line: &[u8]) {
     out.push(type_byte);
     out.put_slice(line);
     out.put_slice(b"\r\n");
 }
 
-fn put_bulk(out: &mut Vec<u8>, type_byte: u8, bytes: &[u8]) {
-    put_number(out, type_byte, bytes.len());
+fn append_length_prefixed_bytes(out: &mut Vec<u8>, type_byte: u8, bytes: &[u8]) {
+    append_number_line(out, type_byte, bytes.len());
     out.put_slice(bytes);
     out.put_slice(b"\r\n");
 }
@@ -152,7 +152,7 @@ mod tests {
 
     fn encode_to_string(reply: &Reply, version: ProtocolVersion) -> String {
         let mut out = Vec::new();
-        reply.write(version, &mut out);
+        reply.encode(version, &mut out);
         String::from_utf8(out).unwrap()
     }
 

@@ -13,24 +13,25 @@
 use sojourn_config::AfterDelete;
 
 use super::id_format::{
-    UUID_LEN, contains, has_id_format, is_base64url, is_lower_alphanumeric, is_lower_hex, is_uuid, split_tail,
+    UUID_LEN, contains_subslice, has_id_format, is_base64url, is_lower_alphanumeric, is_lower_hex, is_uuid,
+    split_off_suffix,
 };
 
 /// The number of bytes at the start of a value that are searched for the JSON structure of a known session
 /// library.
-const SIGNATURE_WINDOW_BYTES: usize = 1024;
+const VALUE_SEARCH_BYTES_MAX: usize = 1024;
 /// The minimum length of the ID at the end of a key name. Only if a key ends with such an ID is its value
 /// checked for the JSON structure of a known session library.
-const SIGNATURE_ID_LEN_MIN: usize = 24;
+const TRAILING_SESSION_ID_LEN_MIN: usize = 24;
 
-const EXPRESS_PREFIX: &[u8] = b"sess:";
-const SPRING_PREFIX: &[u8] = b"spring:session:sessions:";
+const EXPRESS_KEY_PREFIX: &[u8] = b"sess:";
+const SPRING_KEY_PREFIX: &[u8] = b"spring:session:sessions:";
 
 /// A web session library whose Redis keys Sojourn recognizes without configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SessionLibrary {
     Aiohttp,
-    AspNetTickets,
+    AspNetTicketStore,
     BetterAuth,
     Django,
     /// express-session and @fastify/session, which use the same Redis stores.
@@ -44,7 +45,7 @@ pub(super) enum SessionLibrary {
     Php,
     /// The Redis stores of Rack and Rails.
     Rack,
-    Scs,
+    GoScs,
     Spring,
     Symfony,
 }
@@ -53,7 +54,9 @@ impl SessionLibrary {
     /// Identifies the session library that wrote a key, from the key's name and value. The caller passes an
     /// empty `value` if the value is not available or is not a string.
     pub(super) fn detect(name: &[u8], value: &[u8]) -> Option<Self> {
-        detect_by_prefix(name).or_else(|| detect_by_suffix(name)).or_else(|| detect_by_signature(name, value))
+        detect_by_prefix(name)
+            .or_else(|| detect_by_suffix(name))
+            .or_else(|| detect_by_json_structure(name, value))
     }
 
     pub(super) fn logout_rule(self) -> AfterDelete {
@@ -61,14 +64,14 @@ impl SessionLibrary {
             // These libraries generate a new ID when the cookie's session is missing, so only a stale request
             // writes a deleted key.
             Self::Aiohttp
-            | Self::AspNetTickets
+            | Self::AspNetTicketStore
             | Self::BetterAuth
             | Self::Django
             | Self::Express
             | Self::Flask
             | Self::Koa
             | Self::Rack
-            | Self::Scs
+            | Self::GoScs
             | Self::Spring => AfterDelete::Never,
             // These libraries can reuse the cookie's ID. A PHP request has its own connection, so that
             // connection's reads reveal whether a write is stale.
@@ -83,23 +86,23 @@ impl SessionLibrary {
 fn detect_by_prefix(name: &[u8]) -> Option<SessionLibrary> {
     let has_format =
         |prefix: &[u8], is_valid_id: fn(&[u8]) -> bool| name.strip_prefix(prefix).is_some_and(is_valid_id);
-    if has_format(EXPRESS_PREFIX, |id| has_id_format(id, 32, is_base64url)) {
+    if has_format(EXPRESS_KEY_PREFIX, |id| has_id_format(id, 32, is_base64url)) {
         Some(SessionLibrary::Express)
     } else if has_format(b"session:", |id| {
         has_id_format(id, 43, is_base64url) || has_id_format(id, 32, is_base64url)
     }) {
         Some(SessionLibrary::Flask)
-    } else if has_format(b"PHPREDIS_SESSION:", is_php_id) {
+    } else if has_format(b"PHPREDIS_SESSION:", is_php_session_id) {
         Some(SessionLibrary::Php)
     } else if has_format(b"koa:sess:", |id| has_id_format(id, 32, is_base64url)) {
         Some(SessionLibrary::Koa)
     } else if has_format(b"scs:session:", |id| has_id_format(id, 43, is_base64url)) {
-        Some(SessionLibrary::Scs)
+        Some(SessionLibrary::GoScs)
     } else if has_format(b"AIOHTTP_SESSION_", |id| has_id_format(id, 32, is_lower_hex)) {
         Some(SessionLibrary::Aiohttp)
-    } else if has_format(b"sf_s", is_default_php_id) {
+    } else if has_format(b"sf_s", is_default_php_session_id) {
         Some(SessionLibrary::Symfony)
-    } else if has_format(b"sess_", is_default_php_id) {
+    } else if has_format(b"sess_", is_default_php_session_id) {
         Some(SessionLibrary::Magento)
     } else {
         None
@@ -108,14 +111,14 @@ fn detect_by_prefix(name: &[u8]) -> Option<SessionLibrary> {
 
 /// Returns whether `id` is a valid PHP session ID under any PHP configuration. Such IDs never contain `_`, so
 /// the lock keys of phpredis, which end with `_LOCK`, do not match.
-fn is_php_id(id: &[u8]) -> bool {
+fn is_php_session_id(id: &[u8]) -> bool {
     let in_alphabet = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b',' | b'-');
     (22..=256).contains(&id.len()) && id.iter().all(in_alphabet)
 }
 
 /// Returns whether `id` is a session ID that PHP generates with its default settings or its sample `php.ini`.
 /// This strict check is used for key prefixes that are too short to identify a library reliably.
-fn is_default_php_id(id: &[u8]) -> bool {
+fn is_default_php_session_id(id: &[u8]) -> bool {
     matches!(id.len(), 26 | 32) && id.iter().all(is_lower_alphanumeric)
 }
 
@@ -123,7 +126,7 @@ fn is_default_php_id(id: &[u8]) -> bool {
 /// fixed string and a session ID.
 fn detect_by_suffix(name: &[u8]) -> Option<SessionLibrary> {
     let has_format = |marker: &[u8], len: usize, is_valid_id: fn(&[u8]) -> bool| {
-        split_tail(name, len).is_some_and(|(head, id)| head.ends_with(marker) && is_valid_id(id))
+        split_off_suffix(name, len).is_some_and(|(head, id)| head.ends_with(marker) && is_valid_id(id))
     };
     let is_lowercase_id: fn(&[u8]) -> bool = |id| id.iter().all(is_lower_alphanumeric);
     if has_format(b":django.contrib.sessions.cache", 32, is_lowercase_id)
@@ -133,7 +136,7 @@ fn detect_by_suffix(name: &[u8]) -> Option<SessionLibrary> {
     } else if has_format(b":sessions:", UUID_LEN, is_uuid) {
         Some(SessionLibrary::Spring)
     } else if has_format(b"AuthSessionStore-", UUID_LEN, is_uuid) {
-        Some(SessionLibrary::AspNetTickets)
+        Some(SessionLibrary::AspNetTicketStore)
     } else if has_format(b":MWSession:", 32, is_lowercase_id) {
         Some(SessionLibrary::MediaWiki)
     } else if is_rack_key(name) {
@@ -149,7 +152,7 @@ fn detect_by_suffix(name: &[u8]) -> Option<SessionLibrary> {
 /// session ID. The `2` is the version of Rack's ID format, so a name with `v2::` or `42::` in its place does
 /// not match.
 fn is_rack_key(name: &[u8]) -> bool {
-    let Some((head, digest)) = split_tail(name, 64) else { return false };
+    let Some((head, digest)) = split_off_suffix(name, 64) else { return false };
     let Some(namespace) = head.strip_suffix(b"2::") else { return false };
     let is_version =
         namespace.ends_with(b"session") || !namespace.last().is_some_and(u8::is_ascii_alphanumeric);
@@ -159,12 +162,12 @@ fn is_rack_key(name: &[u8]) -> bool {
 /// Returns whether `name` is a Laravel session key. Such a key consists of a database prefix
 /// (`shop_database_`), a cache prefix (`shop_cache:`, or empty in Laravel 11), and 40 letters and digits.
 fn is_laravel_key(name: &[u8]) -> bool {
-    let Some((head, id)) = split_tail(name, 40) else { return false };
+    let Some((head, id)) = split_off_suffix(name, 40) else { return false };
     let Some((b':' | b'_' | b'-', prefix)) = head.split_last() else { return false };
     let prefix = prefix.strip_suffix(b"_").unwrap_or(prefix);
     let has_prefix = prefix.ends_with(b"_database")
         || prefix.ends_with(b"-database")
-        || (prefix.ends_with(b"cache") && contains(prefix, b"database"));
+        || (prefix.ends_with(b"cache") && contains_subslice(prefix, b"database"));
     // Exclude hexadecimal IDs. Cache entries and rate limiters use the same prefix, and are often named by a
     // SHA-1 hash of the same length.
     has_prefix && id.iter().all(u8::is_ascii_alphanumeric) && !id.iter().all(is_lower_hex)
@@ -172,15 +175,15 @@ fn is_laravel_key(name: &[u8]) -> bool {
 
 /// Identifies a session library by the structure of the JSON value that it writes, regardless of the key's
 /// prefix.
-fn detect_by_signature(name: &[u8], value: &[u8]) -> Option<SessionLibrary> {
+fn detect_by_json_structure(name: &[u8], value: &[u8]) -> Option<SessionLibrary> {
     if !value.starts_with(b"{") {
         return None;
     }
-    let (_, id) = split_tail(name, SIGNATURE_ID_LEN_MIN)?;
+    let (_, id) = split_off_suffix(name, TRAILING_SESSION_ID_LEN_MIN)?;
     if !id.iter().all(is_base64url) {
         return None;
     }
-    let start = value.get(..SIGNATURE_WINDOW_BYTES).unwrap_or(value);
+    let start = value.get(..VALUE_SEARCH_BYTES_MAX).unwrap_or(value);
     if has_express_cookie(start) {
         Some(SessionLibrary::Express)
     } else if has_koa_expiry(value) {
@@ -196,7 +199,7 @@ fn detect_by_signature(name: &[u8], value: &[u8]) -> Option<SessionLibrary> {
 fn has_express_cookie(value: &[u8]) -> bool {
     let members =
         value.strip_prefix(br#"{"cookie":{"#).and_then(|rest| rest.split(|byte| *byte == b'}').next());
-    members.is_some_and(|members| contains(members, br#""originalMaxAge":"#))
+    members.is_some_and(|members| contains_subslice(members, br#""originalMaxAge":"#))
 }
 
 /// Returns whether `value` ends with the members that koa-session appends: `_expire` and `_maxAge`, or
@@ -219,39 +222,39 @@ fn has_better_auth_token(name: &[u8], value: &[u8]) -> bool {
     const TOKEN_MEMBER_PREFIX: &[u8] = br#""token":""#;
     const TOKEN_LEN: usize = 32;
     let Some(session) = value.strip_prefix(br#"{"session":{"#) else { return false };
-    let Some((_, token)) = split_tail(name, TOKEN_LEN) else { return false };
+    let Some((_, token)) = split_off_suffix(name, TOKEN_LEN) else { return false };
     session
         .windows(TOKEN_MEMBER_PREFIX.len() + TOKEN_LEN)
         .any(|window| window.strip_prefix(TOKEN_MEMBER_PREFIX) == Some(token))
 }
 
 /// The field paths at which Passport, Django and Spring Security store the logged-in user in a session.
-pub(super) struct PrincipalPaths {
-    passport: Vec<String>,
-    django: Vec<String>,
-    spring: Vec<String>,
+pub(super) struct BuiltinPrincipalPaths {
+    passport_path: Vec<String>,
+    django_path: Vec<String>,
+    spring_path: Vec<String>,
 }
 
-impl PrincipalPaths {
+impl BuiltinPrincipalPaths {
     pub(super) fn new() -> Self {
         let path = |parts: &[&str]| parts.iter().map(|part| (*part).to_owned()).collect();
         Self {
-            passport: path(&["passport", "user"]),
-            django: path(&["_auth_user_id"]),
-            spring: path(&["sessionAttr:SPRING_SECURITY_CONTEXT", "authentication", "principal"]),
+            passport_path: path(&["passport", "user"]),
+            django_path: path(&["_auth_user_id"]),
+            spring_path: path(&["sessionAttr:SPRING_SECURITY_CONTEXT", "authentication", "principal"]),
         }
     }
 
-    pub(super) fn get(&self, name: &[u8], value: &[u8]) -> &[String] {
+    pub(super) fn path_for_key(&self, name: &[u8], value: &[u8]) -> &[String] {
         match SessionLibrary::detect(name, value) {
-            Some(SessionLibrary::Express) => &self.passport,
-            Some(SessionLibrary::Django) => &self.django,
-            Some(SessionLibrary::Spring) => &self.spring,
+            Some(SessionLibrary::Express) => &self.passport_path,
+            Some(SessionLibrary::Django) => &self.django_path,
+            Some(SessionLibrary::Spring) => &self.spring_path,
             // A default prefix is enough here, because extracting a user never discards a write. A global
             // logout must also find sessions with custom IDs.
-            _ if name.starts_with(EXPRESS_PREFIX) => &self.passport,
-            _ if name.starts_with(b":1:django.contrib.sessions.") => &self.django,
-            _ if name.starts_with(SPRING_PREFIX) => &self.spring,
+            _ if name.starts_with(EXPRESS_KEY_PREFIX) => &self.passport_path,
+            _ if name.starts_with(b":1:django.contrib.sessions.") => &self.django_path,
+            _ if name.starts_with(SPRING_KEY_PREFIX) => &self.spring_path,
             _ => &[],
         }
     }

@@ -34,10 +34,10 @@ pub(super) fn is_uuid(id: &[u8]) -> bool {
 }
 
 /// Splits `name` before its last `len` bytes. Returns `None` if `name` is shorter than that.
-pub(super) fn split_tail(name: &[u8], len: usize) -> Option<(&[u8], &[u8])> {
+pub(super) fn split_off_suffix(name: &[u8], len: usize) -> Option<(&[u8], &[u8])> {
     name.split_at_checked(name.len().checked_sub(len)?)
 }
 
-pub(super) fn contains(haystack: &[u8], needle: &[u8]) -> bool {
+pub(super) fn contains_subslice(haystack: &[u8], needle: &[u8]) -> bool {
     haystack.windows(needle.len()).any(|window| window == needle)
 }

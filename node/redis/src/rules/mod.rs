@@ -16,29 +16,29 @@ pub(crate) use self::families::KeyFamilyCounter;
 
 use sojourn_config::{AfterDelete, PrefixConfig};
 
-use self::builtin::{PrincipalPaths, SessionLibrary};
+use self::builtin::{BuiltinPrincipalPaths, SessionLibrary};
 
 /// The settings that apply to each Redis key, such as whether it can be written again after a delete. They
 /// come from the `[[redis.prefix]]` configuration sections, with built-in defaults for well-known session
 /// libraries.
 pub(crate) struct KeyRules {
     logout_rules: PrefixTable<AfterDelete>,
-    json_merging: PrefixTable<bool>,
+    json_merge_flags: PrefixTable<bool>,
     principal_paths: PrefixTable<Vec<String>>,
-    listed: PrefixTable<bool>,
-    builtin_principal_paths: PrincipalPaths,
+    store_name_flags: PrefixTable<bool>,
+    builtin_principal_paths: BuiltinPrincipalPaths,
 }
 
 impl KeyRules {
     pub(crate) fn new(configured: &[PrefixConfig]) -> Self {
         Self {
             logout_rules: PrefixTable::new(configured, |prefix| prefix.after_delete),
-            json_merging: PrefixTable::new(configured, |prefix| prefix.json),
+            json_merge_flags: PrefixTable::new(configured, |prefix| prefix.json),
             principal_paths: PrefixTable::new(configured, |prefix| {
-                prefix.principal.as_deref().map(split_path)
+                prefix.principal.as_deref().map(split_dotted_path)
             }),
-            listed: PrefixTable::new(configured, |prefix| Some(prefix.listed)),
-            builtin_principal_paths: PrincipalPaths::new(),
+            store_name_flags: PrefixTable::new(configured, |prefix| Some(prefix.listed)),
+            builtin_principal_paths: BuiltinPrincipalPaths::new(),
         }
     }
 
@@ -62,14 +62,14 @@ impl KeyRules {
 
     /// Returns whether the configuration explicitly sets `after_delete` for a prefix of this key. The result
     /// is also `true` if it sets the default value, `always`.
-    pub(crate) fn has_configured_rule(&self, name: &[u8]) -> bool {
+    pub(crate) fn has_configured_logout_rule(&self, name: &[u8]) -> bool {
         self.logout_rules.get(name).is_some()
     }
 
     /// Returns whether the key's JSON object is stored member by member, so that concurrent changes to
     /// different members are all kept. Only the configuration can enable this.
-    pub(crate) fn merges_json(&self, name: &[u8]) -> bool {
-        self.json_merging.get(name).is_some_and(|merges| *merges)
+    pub(crate) fn merges_json_members(&self, name: &[u8]) -> bool {
+        self.json_merge_flags.get(name).is_some_and(|merges| *merges)
     }
 
     /// Returns the field path at which the key's content stores the logged-in user's name, or an empty path
@@ -78,21 +78,21 @@ impl KeyRules {
     pub(crate) fn principal_path(&self, name: &[u8], value: Option<&[u8]>) -> &[String] {
         match self.principal_paths.get(name) {
             Some(configured) => configured,
-            None => self.builtin_principal_paths.get(name, value.unwrap_or_default()),
+            None => self.builtin_principal_paths.path_for_key(name, value.unwrap_or_default()),
         }
     }
 
     /// Returns whether the key's name is stored in its record, so that `KEYS` and `SCAN` can return it. The
     /// first matching prefix in the configuration decides. A longer prefix can therefore exclude some keys
     /// from a shorter prefix that follows it.
-    pub(crate) fn is_listed(&self, name: &[u8]) -> bool {
-        self.listed.get(name).is_some_and(|listed| *listed)
+    pub(crate) fn stores_key_name(&self, name: &[u8]) -> bool {
+        self.store_name_flags.get(name).is_some_and(|listed| *listed)
     }
 
     /// Returns whether the names of all keys that start with `prefix` are stored, so that `KEYS` and `SCAN`
     /// can return all of them.
-    pub(crate) fn lists_all_with_prefix(&self, prefix: &[u8]) -> bool {
-        for (configured, listed) in &self.listed.0 {
+    pub(crate) fn stores_all_key_names_with_prefix(&self, prefix: &[u8]) -> bool {
+        for (configured, listed) in &self.store_name_flags.0 {
             if prefix.starts_with(configured.as_bytes()) {
                 return *listed;
             }
@@ -119,6 +119,6 @@ impl<T> PrefixTable<T> {
     }
 }
 
-fn split_path(dotted: &str) -> Vec<String> {
+fn split_dotted_path(dotted: &str) -> Vec<String> {
     dotted.split('.').filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }

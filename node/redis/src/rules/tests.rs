@@ -135,8 +135,8 @@ fn configured_logout_rule_overrides_builtin_detection() {
     assert_eq!(rules.logout_rule(name.as_bytes()), Always);
     assert_eq!(rules.logout_rule_for_value(name.as_bytes(), EXPRESS_SESSION_JSON.as_bytes()), Always);
     assert_eq!(rules.logout_rule(b"s:1"), Never);
-    assert!(rules.has_configured_rule(name.as_bytes()));
-    assert!(!rules.has_configured_rule(b"cart:1"));
+    assert!(rules.has_configured_logout_rule(name.as_bytes()));
+    assert!(!rules.has_configured_logout_rule(b"cart:1"));
 }
 
 #[test]
@@ -148,12 +148,12 @@ fn resolves_each_setting_independently() {
     ]);
     let name = format!("sess:{BASE64_ID_32}");
     assert_eq!(rules.logout_rule(name.as_bytes()), Never);
-    assert!(rules.is_listed(name.as_bytes()));
-    assert!(rules.merges_json(name.as_bytes()));
+    assert!(rules.stores_key_name(name.as_bytes()));
+    assert!(rules.merges_json_members(name.as_bytes()));
     assert_eq!(rules.principal_path(name.as_bytes(), None), ["user", "id"]);
-    assert!(!rules.merges_json(b"sess:guest:1"));
+    assert!(!rules.merges_json_members(b"sess:guest:1"));
     assert!(rules.principal_path(b"sess:guest:1", None).is_empty());
-    assert!(!KeyRules::new(&[]).merges_json(name.as_bytes()));
+    assert!(!KeyRules::new(&[]).merges_json_members(name.as_bytes()));
 }
 
 #[test]
@@ -178,11 +178,11 @@ fn a_prefix_is_fully_listed_only_if_no_earlier_prefix_opts_out() {
         prefix_config("sess:admin:"),
         PrefixConfig { listed: true, ..prefix_config("sess:") },
     ]);
-    assert!(rules.lists_all_with_prefix(b"sess:user:"));
-    assert!(!rules.lists_all_with_prefix(b"sess:"));
-    assert!(!rules.lists_all_with_prefix(b"sess:admin:"));
-    assert!(!rules.is_listed(b"sess:admin:1"));
-    assert!(!rules.lists_all_with_prefix(b"sess"));
-    assert!(!rules.lists_all_with_prefix(b""));
-    assert!(!rules.is_listed(b"cart:1"));
+    assert!(rules.stores_all_key_names_with_prefix(b"sess:user:"));
+    assert!(!rules.stores_all_key_names_with_prefix(b"sess:"));
+    assert!(!rules.stores_all_key_names_with_prefix(b"sess:admin:"));
+    assert!(!rules.stores_key_name(b"sess:admin:1"));
+    assert!(!rules.stores_all_key_names_with_prefix(b"sess"));
+    assert!(!rules.stores_all_key_names_with_prefix(b""));
+    assert!(!rules.stores_key_name(b"cart:1"));
 }

@@ -9,7 +9,7 @@ use super::sha1_hex;
 
 /// The maximum total size of the cached scripts, in bytes. When it is exceeded the cache is cleared, and
 /// clients resend their scripts after a `NOSCRIPT` error.
-const CACHE_BYTES_MAX: usize = 4 << 20;
+const SCRIPT_CACHE_BYTES_MAX: usize = 4 << 20;
 
 /// The source code of the scripts that clients can run by SHA-1 hash.
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(crate) struct ScriptCache(Mutex<CacheEntries>);
 
 #[derive(Default)]
 struct CacheEntries {
-    by_hash: HashMap<String, Bytes>,
+    source_by_hash: HashMap<String, Bytes>,
     total_bytes: usize,
 }
 
@@ -26,12 +26,12 @@ impl ScriptCache {
     pub(crate) fn insert(&self, text: &Bytes) -> String {
         let hash = sha1_hex(text);
         let mut entries = self.0.lock();
-        if !entries.by_hash.contains_key(&hash) {
-            if entries.total_bytes + text.len() > CACHE_BYTES_MAX {
+        if !entries.source_by_hash.contains_key(&hash) {
+            if entries.total_bytes + text.len() > SCRIPT_CACHE_BYTES_MAX {
                 *entries = CacheEntries::default();
             }
             entries.total_bytes += text.len();
-            entries.by_hash.insert(hash.clone(), text.clone());
+            entries.source_by_hash.insert(hash.clone(), text.clone());
         }
         hash
     }
@@ -40,7 +40,7 @@ impl ScriptCache {
     /// case-insensitive.
     pub(crate) fn get(&self, hash: &[u8]) -> Option<Bytes> {
         let hash = std::str::from_utf8(hash).ok()?.to_ascii_lowercase();
-        self.0.lock().by_hash.get(&hash).cloned()
+        self.0.lock().source_by_hash.get(&hash).cloned()
     }
 
     pub(crate) fn clear(&self) {
@@ -67,7 +67,7 @@ mod tests {
         let scripts = ScriptCache::default();
         for number in 0..10_u8 {
             scripts.insert(&vec![number; 1 << 20].into());
-            assert!(scripts.0.lock().total_bytes <= CACHE_BYTES_MAX);
+            assert!(scripts.0.lock().total_bytes <= SCRIPT_CACHE_BYTES_MAX);
         }
         assert!(scripts.get(sha1_hex(&[9; 1 << 20]).as_bytes()).is_some());
     }

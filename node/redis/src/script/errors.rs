@@ -12,16 +12,16 @@ pub(super) const SCRIPT_CHUNK_NAME: &str = "@user_script";
 /// script errors, it does not get the prefix `ERR`.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct CodedError(String);
+pub(super) struct RedisError(String);
 
-pub(super) fn coded_error(message: impl Into<String>) -> mlua::Error {
-    mlua::Error::external(CodedError(message.into()))
+pub(super) fn redis_error(message: impl Into<String>) -> mlua::Error {
+    mlua::Error::external(RedisError(message.into()))
 }
 
 /// Creates an error for a library function. Like Lua's own errors, the message starts with the caller's
 /// position in the script.
-pub(super) fn error_with_position(lua: &Lua, message: impl std::fmt::Display) -> mlua::Error {
-    mlua::Error::runtime(match script_line(lua, 1) {
+pub(super) fn error_with_script_line(lua: &Lua, message: impl std::fmt::Display) -> mlua::Error {
+    mlua::Error::runtime(match script_line_at_stack_level(lua, 1) {
         Some(line) => format!("user_script:{line}: {message}"),
         None => message.to_string(),
     })
@@ -29,7 +29,7 @@ pub(super) fn error_with_position(lua: &Lua, message: impl std::fmt::Display) ->
 
 /// Returns the current line of the stack frame at `level`, or `None` if that frame does not belong to the
 /// script.
-fn script_line(lua: &Lua, level: usize) -> Option<usize> {
+fn script_line_at_stack_level(lua: &Lua, level: usize) -> Option<usize> {
     lua.inspect_stack(level, |frame| {
         frame.current_line().filter(|_| frame.source().source.as_deref() == Some(SCRIPT_CHUNK_NAME))
     })?
@@ -46,10 +46,10 @@ pub(super) fn error_message(error: &mlua::Error) -> String {
     }
 }
 
-fn is_coded_error(error: &mlua::Error) -> bool {
+fn is_redis_error(error: &mlua::Error) -> bool {
     match error {
-        mlua::Error::CallbackError { cause, .. } => is_coded_error(cause),
-        other => other.downcast_ref::<CodedError>().is_some(),
+        mlua::Error::CallbackError { cause, .. } => is_redis_error(cause),
+        other => other.downcast_ref::<RedisError>().is_some(),
     }
 }
 
@@ -71,10 +71,10 @@ pub(super) fn convert_caught_error(lua: &Lua, error: Value) -> mlua::Result<Valu
 pub(super) fn handle_uncaught_error(lua: &Lua, error: Value) -> mlua::Result<mlua::Table> {
     /// The maximum number of Lua stack frames to search for the line at which the script failed. A small
     /// number is enough, because library functions add only a few frames above the script's frame.
-    const FRAMES_MAX: usize = 8;
+    const SEARCHED_STACK_FRAMES_MAX: usize = 8;
 
     let text = match &error {
-        Value::Error(error) if is_coded_error(error) => error_message(error),
+        Value::Error(error) if is_redis_error(error) => error_message(error),
         Value::Error(error) => format!("ERR {}", error_message(error)),
         Value::Table(table) => match lua.coerce_string(table.raw_get("err")?)? {
             Some(text) => text.to_string_lossy(),
@@ -85,6 +85,9 @@ pub(super) fn handle_uncaught_error(lua: &Lua, error: Value) -> mlua::Result<mlu
     };
     let report = lua.create_table()?;
     report.raw_set("text", text)?;
-    report.raw_set("line", (1..=FRAMES_MAX).find_map(|level| script_line(lua, level)))?;
+    report.raw_set(
+        "line",
+        (1..=SEARCHED_STACK_FRAMES_MAX).find_map(|level| script_line_at_stack_level(lua, level)),
+    )?;
     Ok(report)
 }

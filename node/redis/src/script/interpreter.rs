@@ -8,18 +8,18 @@ use std::cell::{Cell, RefCell};
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value};
 
-use super::values::{from_lua, to_command_argument, to_lua};
-use super::{Deadline, MEMORY_BYTES_MAX, errors, library, limits, sha1_hex, shebang};
+use super::values::{lua_to_reply, reply_to_lua, to_command_argument};
+use super::{Deadline, SCRIPT_MEMORY_BYTES_MAX, errors, library, limits, sha1_hex, shebang};
 use crate::protocol::Reply;
 
 const COMMANDS_PER_SCRIPT_MAX: usize = 10_000;
 /// The maximum size of a script's source code, in bytes. The limit bounds the compile time, because
 /// compilation cannot be interrupted and takes quadratic time for long chains of `elseif` or `break`.
-const SOURCE_BYTES_MAX: usize = 256 << 10;
+const SCRIPT_SOURCE_BYTES_MAX: usize = 256 << 10;
 /// The maximum heap size, in bytes, at which a Lua interpreter is kept for the next script. A larger
 /// interpreter is dropped. This bounds its cache of compiled scripts, and the garbage that counts against the
 /// next script's memory limit.
-const REUSABLE_HEAP_BYTES_MAX: usize = 1 << 20;
+const REUSED_INTERPRETER_HEAP_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
     static IDLE: Cell<Option<Interpreter>> = const { Cell::new(None) };
@@ -38,44 +38,45 @@ pub(crate) struct ScriptInvocation<'a> {
 /// # Errors
 /// Fails if the script exceeded a resource limit, in which case its writes must be discarded. An error that
 /// the script itself raises is returned as `Ok` with an error reply, and its writes are kept.
-pub(crate) fn run(
+pub(crate) fn run_script(
     script: &ScriptInvocation<'_>,
     deadline: &Deadline,
     call: &mut dyn FnMut(&[&[u8]]) -> Reply,
 ) -> Result<Reply, Reply> {
     with_interpreter(|interpreter| {
-        let function = match interpreter.compile(script.source) {
+        let function = match interpreter.validate_and_compile_script(script.source) {
             Ok(function) => function,
             Err(invalid) => return Ok(invalid),
         };
         let lua = &interpreter.lua;
-        let outcome = limits::start(lua, deadline).and_then(|()| interpreter.execute(function, script, call));
-        limits::finish(lua).and(outcome).map_err(error_reply)
+        let outcome = limits::start_enforcing_limits(lua, deadline)
+            .and_then(|()| interpreter.execute_script(function, script, call));
+        limits::stop_enforcing_limits(lua).and(outcome).map_err(lua_error_to_reply)
     })
 }
 
 /// Checks that a script compiles, without running it.
 pub(crate) fn check_syntax(text: &[u8]) -> Result<(), Reply> {
-    with_interpreter(|interpreter| interpreter.compile(text).map(drop))
+    with_interpreter(|interpreter| interpreter.validate_and_compile_script(text).map(drop))
 }
 
 fn with_interpreter<T>(task: impl FnOnce(&Interpreter) -> Result<T, Reply>) -> Result<T, Reply> {
-    let interpreter = IDLE.take().map_or_else(Interpreter::new, Ok).map_err(error_reply)?;
+    let interpreter = IDLE.take().map_or_else(Interpreter::new, Ok).map_err(lua_error_to_reply)?;
     let outcome = task(&interpreter);
-    if interpreter.lua.used_memory() <= REUSABLE_HEAP_BYTES_MAX {
+    if interpreter.lua.used_memory() <= REUSED_INTERPRETER_HEAP_BYTES_MAX {
         IDLE.set(Some(interpreter));
     }
     outcome
 }
 
-fn error_reply(error: mlua::Error) -> Reply {
+fn lua_error_to_reply(error: mlua::Error) -> Reply {
     Reply::Error(format!("ERR {}", errors::error_message(&error)))
 }
 
 struct Interpreter {
     /// The Lua function, defined in `sandbox.lua`, that runs a compiled script in isolation from other
     /// scripts.
-    run_sandboxed: Function,
+    sandbox_runner: Function,
     /// The cache of compiled scripts, keyed by source code. The table is on Lua's heap, so that
     /// `REUSED_INTERPRETER_HEAP_BYTES_MAX` limits its size.
     compiled_scripts: Table,
@@ -86,22 +87,24 @@ impl Interpreter {
     fn new() -> mlua::Result<Self> {
         let lua = Lua::new_with(StdLib::MATH | StdLib::STRING | StdLib::TABLE, LuaOptions::default())?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
-        let run_sandboxed = sandbox.call((
-            library::create_all(&lua)?,
+        let sandbox_runner = sandbox.call((
+            library::create_all_libraries(&lua)?,
             library::create_search(&lua)?,
             lua.create_function(errors::convert_caught_error)?,
             lua.create_function(errors::handle_uncaught_error)?,
         ))?;
         let compiled_scripts = lua.create_table()?;
-        lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-        Ok(Self { run_sandboxed, compiled_scripts, lua })
+        lua.set_memory_limit(SCRIPT_MEMORY_BYTES_MAX)?;
+        Ok(Self { sandbox_runner, compiled_scripts, lua })
     }
 
-    fn compile(&self, text: &[u8]) -> Result<Function, Reply> {
-        if text.len() > SOURCE_BYTES_MAX {
-            return Err(Reply::Error(format!("ERR a script may have at most {SOURCE_BYTES_MAX} bytes")));
+    fn validate_and_compile_script(&self, text: &[u8]) -> Result<Function, Reply> {
+        if text.len() > SCRIPT_SOURCE_BYTES_MAX {
+            return Err(Reply::Error(format!(
+                "ERR a script may have at most {SCRIPT_SOURCE_BYTES_MAX} bytes"
+            )));
         }
-        self.compile_source(shebang::strip(text)?).map_err(|error| {
+        self.compile_with_cache(shebang::strip_shebang(text)?).map_err(|error| {
             Reply::Error(format!(
                 "ERR Error compiling script (new function): {}",
                 errors::error_message(&error)
@@ -109,7 +112,7 @@ impl Interpreter {
         })
     }
 
-    fn compile_source(&self, source: &[u8]) -> mlua::Result<Function> {
+    fn compile_with_cache(&self, source: &[u8]) -> mlua::Result<Function> {
         let cache_key = self.lua.create_string(source)?;
         if let Some(function) = self.compiled_scripts.raw_get(&cache_key)? {
             return Ok(function);
@@ -121,32 +124,33 @@ impl Interpreter {
         Ok(function)
     }
 
-    fn execute(
+    fn execute_script(
         &self,
         function: Function,
         script: &ScriptInvocation<'_>,
-        run_command: &mut dyn FnMut(&[&[u8]]) -> Reply,
+        command_callback: &mut dyn FnMut(&[&[u8]]) -> Reply,
     ) -> mlua::Result<Reply> {
         let keys = self.create_string_array(script.keys)?;
         let arguments = self.create_string_array(script.arguments)?;
-        let commands = RefCell::new(CommandExecutor { run_command, command_count: 0 });
+        let commands = RefCell::new(CommandExecutor { command_callback, command_count: 0 });
         library::reset_random_seed();
         let outcome = self.lua.scope(|scope| {
-            let run_command =
-                scope.create_function(|lua, parts| match commands.borrow_mut().execute(parts) {
-                    Reply::Error(message) => Err(errors::coded_error(message)),
-                    reply => to_lua(lua, &reply),
+            let command_callback =
+                scope.create_function(|lua, parts| match commands.borrow_mut().execute_command(parts) {
+                    Reply::Error(message) => Err(errors::redis_error(message)),
+                    reply => reply_to_lua(lua, &reply),
                 })?;
-            let protected_call =
-                scope.create_function(|lua, parts| to_lua(lua, &commands.borrow_mut().execute(parts)))?;
-            self.run_sandboxed.call((function, keys, arguments, run_command, protected_call))
+            let protected_call = scope.create_function(|lua, parts| {
+                reply_to_lua(lua, &commands.borrow_mut().execute_command(parts))
+            })?;
+            self.sandbox_runner.call((function, keys, arguments, command_callback, protected_call))
         });
         // Check the count here too, because the script may have caught the error with `pcall`.
         if commands.into_inner().command_count > COMMANDS_PER_SCRIPT_MAX {
             return Err(mlua::Error::runtime(too_many_commands_message()));
         }
         match outcome? {
-            (true, result) => from_lua(&self.lua, &result),
+            (true, result) => lua_to_reply(&self.lua, &result),
             (false, Value::Table(report)) => {
                 let text: String = report.raw_get("text")?;
                 Ok(Reply::Error(match report.raw_get::<Option<usize>>("line")? {
@@ -169,7 +173,7 @@ impl Interpreter {
         let array = self.lua.create_table_with_capacity(items.len(), 0)?;
         for item in items {
             // Check the deadline, because interning strings with colliding hashes takes quadratic time.
-            limits::check(&self.lua)?;
+            limits::check_limits(&self.lua)?;
             array.raw_push(self.lua.create_string(item)?)?;
         }
         Ok(array)
@@ -182,12 +186,12 @@ fn too_many_commands_message() -> String {
 
 /// Executes the Redis commands that one script calls, and enforces the limit on their number.
 struct CommandExecutor<'a> {
-    run_command: &'a mut dyn FnMut(&[&[u8]]) -> Reply,
+    command_callback: &'a mut dyn FnMut(&[&[u8]]) -> Reply,
     command_count: usize,
 }
 
 impl CommandExecutor<'_> {
-    fn execute(&mut self, values: MultiValue) -> Reply {
+    fn execute_command(&mut self, values: MultiValue) -> Reply {
         let reject = |message: &str| Reply::Error(format!("ERR {message}"));
         if values.is_empty() {
             return reject("Please specify at least one argument for this redis lib call");
@@ -198,12 +202,14 @@ impl CommandExecutor<'_> {
         }
         // Check the total size before copying, because a script can pass the same large string many times.
         let strings = values.iter().filter_map(Value::as_string);
-        if strings.map(|text| text.as_bytes().len()).sum::<usize>() > MEMORY_BYTES_MAX {
-            return reject(&format!("a command in a script may have at most {MEMORY_BYTES_MAX} bytes"));
+        if strings.map(|text| text.as_bytes().len()).sum::<usize>() > SCRIPT_MEMORY_BYTES_MAX {
+            return reject(&format!(
+                "a command in a script may have at most {SCRIPT_MEMORY_BYTES_MAX} bytes"
+            ));
         }
         let Some(parts) = values.iter().map(to_command_argument).collect::<Option<Vec<_>>>() else {
             return reject("Lua redis lib command arguments must be strings or integers");
         };
-        (self.run_command)(&parts.iter().map(Vec::as_slice).collect::<Vec<_>>())
+        (self.command_callback)(&parts.iter().map(Vec::as_slice).collect::<Vec<_>>())
     }
 }

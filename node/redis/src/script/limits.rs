@@ -12,11 +12,11 @@ use sojourn_base::env::Clock;
 
 /// The maximum total running time of one transaction's scripts and commands. It must be well below the TTL of
 /// the transaction's key locks, so that the locks do not expire before the commit.
-pub(crate) const RUN_TIME_MAX: Duration = Duration::from_secs(1);
-const INSTRUCTIONS_MAX: u32 = 20_000_000;
+pub(crate) const TRANSACTION_RUN_TIME_MAX: Duration = Duration::from_secs(1);
+const INSTRUCTIONS_PER_SCRIPT_MAX: u32 = 20_000_000;
 /// The number of Lua instructions that run between two checks of a script's time and instruction limits. It
 /// is small enough that even the slowest instructions overshoot the deadline by less than a second.
-const INSTRUCTIONS_PER_CHECK: u32 = 32;
+const INSTRUCTIONS_PER_LIMIT_CHECK: u32 = 32;
 
 /// The time at which a transaction's scripts and commands must stop running.
 #[derive(Clone)]
@@ -32,11 +32,11 @@ impl Deadline {
     }
 
     /// Fails with an error message for the client if the deadline has passed.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check_not_expired(&self) -> Result<(), String> {
         if self.time_left().is_zero() {
             return Err(format!(
                 "a script or transaction may run for at most {} ms",
-                RUN_TIME_MAX.as_millis()
+                TRANSACTION_RUN_TIME_MAX.as_millis()
             ));
         }
         Ok(())
@@ -46,29 +46,29 @@ impl Deadline {
 /// The deadline and the remaining instruction budget of the running script.
 struct ScriptBudget {
     deadline: Deadline,
-    checks_left: Cell<u32>,
+    instruction_batches_left: Cell<u32>,
 }
 
 impl ScriptBudget {
-    fn check(&self) -> mlua::Result<()> {
-        if self.checks_left.get() == 0 {
+    fn check_not_exhausted(&self) -> mlua::Result<()> {
+        if self.instruction_batches_left.get() == 0 {
             return Err(mlua::Error::runtime(format!(
-                "the script exceeded the limit of {INSTRUCTIONS_MAX} instructions"
+                "the script exceeded the limit of {INSTRUCTIONS_PER_SCRIPT_MAX} instructions"
             )));
         }
-        self.deadline.check().map_err(mlua::Error::runtime)
+        self.deadline.check_not_expired().map_err(mlua::Error::runtime)
     }
 }
 
 /// Starts enforcing the instruction limit and `deadline` on `lua`.
-pub(super) fn start(lua: &Lua, deadline: &Deadline) -> mlua::Result<()> {
-    let checks_left = Cell::new(INSTRUCTIONS_MAX / INSTRUCTIONS_PER_CHECK);
-    lua.set_app_data(ScriptBudget { deadline: deadline.clone(), checks_left });
-    lua.set_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK), |lua, _| {
+pub(super) fn start_enforcing_limits(lua: &Lua, deadline: &Deadline) -> mlua::Result<()> {
+    let instruction_batches_left = Cell::new(INSTRUCTIONS_PER_SCRIPT_MAX / INSTRUCTIONS_PER_LIMIT_CHECK);
+    lua.set_app_data(ScriptBudget { deadline: deadline.clone(), instruction_batches_left });
+    lua.set_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_LIMIT_CHECK), |lua, _| {
         if let Some(limits) = lua.app_data_ref::<ScriptBudget>() {
-            limits.checks_left.update(|left| left.saturating_sub(1));
+            limits.instruction_batches_left.update(|left| left.saturating_sub(1));
         }
-        if let Err(exceeded) = check(lua) {
+        if let Err(exceeded) = check_limits(lua) {
             // The script can catch the error with `pcall`, so raise it again on every following instruction.
             let repeated_error = exceeded.clone();
             lua.set_hook(HookTriggers::new().every_nth_instruction(1), move |_, _| {
@@ -81,13 +81,13 @@ pub(super) fn start(lua: &Lua, deadline: &Deadline) -> mlua::Result<()> {
 }
 
 /// Fails if the running script has exceeded its time limit or its instruction limit.
-pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
-    lua.app_data_ref::<ScriptBudget>().map_or(Ok(()), |limits| limits.check())
+pub(super) fn check_limits(lua: &Lua) -> mlua::Result<()> {
+    lua.app_data_ref::<ScriptBudget>().map_or(Ok(()), |limits| limits.check_not_exhausted())
 }
 
 /// Stops enforcing the script's time and instruction limits. Fails if the script exceeded either limit, even
 /// if the script caught that error.
-pub(super) fn finish(lua: &Lua) -> mlua::Result<()> {
+pub(super) fn stop_enforcing_limits(lua: &Lua) -> mlua::Result<()> {
     lua.remove_hook();
-    lua.remove_app_data::<ScriptBudget>().map_or(Ok(()), |limits| limits.check())
+    lua.remove_app_data::<ScriptBudget>().map_or(Ok(()), |limits| limits.check_not_exhausted())
 }

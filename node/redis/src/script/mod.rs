@@ -15,13 +15,13 @@ mod values;
 use std::fmt::Write as _;
 
 pub(crate) use cache::ScriptCache;
-pub(crate) use interpreter::{ScriptInvocation, check_syntax, run};
-pub(crate) use limits::{Deadline, RUN_TIME_MAX};
-pub(crate) use slots::{ScriptSlot, ScriptSlots};
+pub(crate) use interpreter::{ScriptInvocation, check_syntax, run_script};
+pub(crate) use limits::{Deadline, TRANSACTION_RUN_TIME_MAX};
+pub(crate) use slots::{ScriptConcurrencyLimiter, ScriptSlot};
 
 /// The memory limit of a Lua script, in bytes. The same limit applies separately to the script's reply, and
 /// to each buffer that a library such as `cjson` builds outside Lua's heap.
-const MEMORY_BYTES_MAX: usize = 32 << 20;
+const SCRIPT_MEMORY_BYTES_MAX: usize = 32 << 20;
 
 /// Returns the SHA-1 hash of `text` in hexadecimal. Redis uses this hash to identify scripts, and it is not
 /// used for security.

@@ -6,11 +6,11 @@ use crate::protocol::Reply;
 
 /// The flags in a script's `#!lua` line that are accepted but ignored, because they concern Redis server
 /// states that do not exist in Sojourn.
-const IGNORED_FLAGS: [&str; 4] = ["allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+const IGNORED_SCRIPT_FLAGS: [&str; 4] = ["allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 /// Validates and removes the shebang line, and returns the Lua source. Keeps the line break, so that line
 /// numbers stay correct.
-pub(super) fn strip(text: &[u8]) -> Result<&[u8], Reply> {
+pub(super) fn strip_shebang(text: &[u8]) -> Result<&[u8], Reply> {
     if !text.starts_with(b"#!") {
         return Ok(text);
     }
@@ -27,7 +27,7 @@ pub(super) fn strip(text: &[u8]) -> Result<&[u8], Reply> {
         let Some(flags) = option.strip_prefix("flags=") else {
             return reject(format!("Unknown lua shebang option: {option}"));
         };
-        match flags.split_terminator(',').find(|flag| !IGNORED_FLAGS.contains(flag)) {
+        match flags.split_terminator(',').find(|flag| !IGNORED_SCRIPT_FLAGS.contains(flag)) {
             Some("no-writes") => return reject("the script flag no-writes is not supported".to_owned()),
             Some(flag) => return reject(format!("Unexpected flag in script shebang: {flag}")),
             None => {}

@@ -5,7 +5,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use sojourn_base::env::Clock;
 
-use super::{Deadline, ScriptInvocation, check_syntax, run};
+use super::{Deadline, ScriptInvocation, check_syntax, run_script};
 use crate::protocol::{ProtocolVersion, Reply};
 
 /// A clock that advances by one second each time it is read.
@@ -44,9 +44,9 @@ fn eval(text: &str) -> String {
 fn eval_with_deadline(text: &str, deadline: &Deadline) -> String {
     let script = ScriptInvocation { source: text.as_bytes(), keys: &[b"k"], arguments: &[b"a", b"17"] };
     let mut out = Vec::new();
-    run(&script, deadline, &mut execute_fake_command)
+    run_script(&script, deadline, &mut execute_fake_command)
         .unwrap_or_else(|exceeded| exceeded)
-        .write(ProtocolVersion::Resp2, &mut out);
+        .encode(ProtocolVersion::Resp2, &mut out);
     String::from_utf8_lossy(&out).replace("\r\n", " ").trim_end().to_owned()
 }
 
@@ -70,7 +70,7 @@ fn stops_running_commands_at_per_script_limit() {
     let mut calls = 0;
     let script =
         ScriptInvocation { source: b"for i = 1, 10001 do redis.call('ping') end", keys: &[], arguments: &[] };
-    let reply = run(&script, &deadline_after_checks(u64::MAX), &mut |_| {
+    let reply = run_script(&script, &deadline_after_checks(u64::MAX), &mut |_| {
         calls += 1;
         Reply::OK
     });

@@ -6,20 +6,20 @@ use bytes::Bytes;
 use mlua::{Lua, Table, Value};
 
 use super::number::{format_significant_digits, truncate_to_i64};
-use super::{MEMORY_BYTES_MAX, limits};
+use super::{SCRIPT_MEMORY_BYTES_MAX, limits};
 use crate::protocol::Reply;
 
 /// The maximum nesting depth of a script's reply. The limit also prevents infinite recursion on a table that
 /// contains itself.
-const DEPTH_MAX: usize = 64;
+const REPLY_DEPTH_MAX: usize = 64;
 /// The number of significant digits that is enough to round-trip any `f64`.
-const ROUND_TRIP_DIGITS: usize = 17;
+const F64_ROUND_TRIP_DIGITS: usize = 17;
 
 /// Converts an argument of `redis.call` to bytes. Returns `None` unless it is a string or a number.
 pub(super) fn to_command_argument(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.as_bytes().to_vec()),
-        other => Some(format_significant_digits(as_number(other)?, ROUND_TRIP_DIGITS).into_bytes()),
+        other => Some(format_significant_digits(as_number(other)?, F64_ROUND_TRIP_DIGITS).into_bytes()),
     }
 }
 
@@ -33,12 +33,12 @@ pub(super) fn as_number(value: &Value) -> Option<f64> {
     }
 }
 
-pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
-    limits::check(lua)?;
+pub(super) fn reply_to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
+    limits::check_limits(lua)?;
     let sequence = |items: &mut dyn Iterator<Item = &Reply>| {
         let table = lua.create_table_with_capacity(items.size_hint().0, 0)?;
         for item in items {
-            table.raw_push(to_lua(lua, item)?)?;
+            table.raw_push(reply_to_lua(lua, item)?)?;
         }
         Ok(Value::Table(table))
     };
@@ -46,7 +46,7 @@ pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
         Reply::SimpleString(word) => lua.create_table_from([("ok", word.as_ref())]).map(Value::Table),
         Reply::Error(message) => lua.create_table_from([("err", message.as_str())]).map(Value::Table),
         Reply::Integer(number) => Ok(Value::Number(*number as f64)),
-        Reply::Bulk(bytes) => lua.create_string(bytes).map(Value::String),
+        Reply::BulkString(bytes) => lua.create_string(bytes).map(Value::String),
         Reply::VerbatimString(text) => lua.create_string(text).map(Value::String),
         // A Lua `nil` would end the array that contains it.
         Reply::Nil | Reply::NilArray => Ok(Value::Boolean(false)),
@@ -56,8 +56,8 @@ pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
 }
 
 /// Converts a script's return value to a reply.
-pub(super) fn from_lua(lua: &Lua, value: &Value) -> mlua::Result<Reply> {
-    ReplyBuilder { lua, bytes_left: MEMORY_BYTES_MAX }.build(value, 0)
+pub(super) fn lua_to_reply(lua: &Lua, value: &Value) -> mlua::Result<Reply> {
+    ReplyBuilder { lua, bytes_left: SCRIPT_MEMORY_BYTES_MAX }.build_from_value(value, 0)
 }
 
 /// Builds a reply from a Lua value, and limits the reply's size. The limit is needed because a small Lua
@@ -68,63 +68,63 @@ struct ReplyBuilder<'a> {
 }
 
 impl ReplyBuilder<'_> {
-    fn charge(&mut self, bytes: usize) -> mlua::Result<()> {
+    fn charge_reply_bytes(&mut self, bytes: usize) -> mlua::Result<()> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
-            mlua::Error::runtime(format!("the script's reply is larger than {MEMORY_BYTES_MAX} bytes"))
+            mlua::Error::runtime(format!("the script's reply is larger than {SCRIPT_MEMORY_BYTES_MAX} bytes"))
         })?;
         Ok(())
     }
 
-    fn build(&mut self, value: &Value, depth: usize) -> mlua::Result<Reply> {
-        limits::check(self.lua)?;
-        self.charge(size_of::<Reply>())?;
+    fn build_from_value(&mut self, value: &Value, depth: usize) -> mlua::Result<Reply> {
+        limits::check_limits(self.lua)?;
+        self.charge_reply_bytes(size_of::<Reply>())?;
         Ok(match value {
             Value::Boolean(true) => Reply::Integer(1),
             Value::String(text) => {
                 let bytes = text.as_bytes();
-                self.charge(bytes.len())?;
-                Reply::Bulk(Bytes::copy_from_slice(&bytes))
+                self.charge_reply_bytes(bytes.len())?;
+                Reply::BulkString(Bytes::copy_from_slice(&bytes))
             }
-            Value::Table(_) if depth == DEPTH_MAX => {
+            Value::Table(_) if depth == REPLY_DEPTH_MAX => {
                 return Err(mlua::Error::runtime("reached lua stack limit"));
             }
-            Value::Table(table) => self.build_table(table, depth + 1)?,
+            Value::Table(table) => self.build_from_table(table, depth + 1)?,
             other => as_number(other).map_or(Reply::Nil, |number| Reply::Integer(truncate_to_i64(number))),
         })
     }
 
-    fn text_field(&mut self, table: &Table, name: &str) -> mlua::Result<Option<String>> {
+    fn read_string_field(&mut self, table: &Table, name: &str) -> mlua::Result<Option<String>> {
         let Value::String(text) = table.raw_get(name)? else { return Ok(None) };
         let text = text.to_string_lossy();
-        self.charge(text.len())?;
+        self.charge_reply_bytes(text.len())?;
         Ok(Some(text))
     }
 
-    fn build_table(&mut self, table: &Table, depth: usize) -> mlua::Result<Reply> {
-        if let Some(message) = self.text_field(table, "err")? {
+    fn build_from_table(&mut self, table: &Table, depth: usize) -> mlua::Result<Reply> {
+        if let Some(message) = self.read_string_field(table, "err")? {
             return Ok(Reply::Error(message));
         }
-        if let Some(word) = self.text_field(table, "ok")? {
+        if let Some(word) = self.read_string_field(table, "ok")? {
             return Ok(Reply::SimpleString(word.into()));
         }
         if let Some(number) = as_number(&table.raw_get("double")?) {
-            return Ok(Reply::bulk(format_significant_digits(number, ROUND_TRIP_DIGITS)));
+            return Ok(Reply::bulk(format_significant_digits(number, F64_ROUND_TRIP_DIGITS)));
         }
-        if let Some(digits) = self.text_field(table, "big_number")? {
+        if let Some(digits) = self.read_string_field(table, "big_number")? {
             return Ok(Reply::bulk(digits));
         }
         if let Value::Table(map) = table.raw_get("map")? {
             let entries = map.pairs::<Value, Value>().map(|entry| {
                 let (name, value) = entry?;
-                Ok((self.build(&name, depth)?, self.build(&value, depth)?))
+                Ok((self.build_from_value(&name, depth)?, self.build_from_value(&value, depth)?))
             });
             return entries.collect::<mlua::Result<_>>().map(Reply::Map);
         }
         if let Value::Table(set) = table.raw_get("set")? {
-            let members = set.pairs::<Value, Value>().map(|entry| self.build(&entry?.0, depth));
+            let members = set.pairs::<Value, Value>().map(|entry| self.build_from_value(&entry?.0, depth));
             return members.collect::<mlua::Result<_>>().map(Reply::Set);
         }
-        let items = table.sequence_values::<Value>().map(|item| self.build(&item?, depth));
+        let items = table.sequence_values::<Value>().map(|item| self.build_from_value(&item?, depth));
         items.collect::<mlua::Result<_>>().map(Reply::Array)
     }
 }

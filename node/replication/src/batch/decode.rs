@@ -5,11 +5,11 @@ use sojourn_model::session::codec::split_fragment;
 use sojourn_model::session::{Key, Origin, ReplicaId};
 use sojourn_storage::engine::LogEntry;
 
-use super::history::LinkHistory;
+use super::history::CompressionHistory;
 use super::{
-    BATCH_FLAG_COMPRESSED, BATCH_FLAG_HAS_ORIGIN_TABLE, BATCH_FLAG_RELAY, BatchContext, BatchError,
-    BatchLimits, DecodedBatch, ENTRY_FLAG_ACK, ENTRY_FLAG_HAS_SHAPE, ENTRY_FLAG_LAST, ENTRY_FLAG_SAME_KEY,
-    ORIGIN_INDEX_SHIFT, VERSION, entry_fields,
+    BATCH_FLAG_COMPRESSED, BATCH_FLAG_HAS_ORIGIN_TABLE, BATCH_FLAG_RELAY_REQUESTED, BatchContext, BatchError,
+    BatchLimits, DecodedBatch, ENTRY_FLAG_CONFIRMATION_REQUESTED, ENTRY_FLAG_HAS_SHAPE_ID,
+    ENTRY_FLAG_LAST_IN_BATCH, ENTRY_FLAG_SAME_KEY_AS_PREVIOUS, ORIGIN_INDEX_SHIFT, VERSION, entry_fields,
 };
 use crate::varint::{self, Reader};
 
@@ -19,14 +19,14 @@ use crate::varint::{self, Reader};
 /// After an error, the link must be closed, because the decoder's state may no longer match the encoder's.
 pub struct Decoder {
     context: BatchContext,
-    history: LinkHistory,
+    compression_history: CompressionHistory,
 }
 
 impl Decoder {
     /// Creates a decoder for a newly opened link.
     #[must_use]
     pub fn new(context: BatchContext) -> Self {
-        Self { context, history: LinkHistory::default() }
+        Self { context, compression_history: CompressionHistory::default() }
     }
 
     /// Decodes the next batch. Never panics, and allocates memory at most in proportion to `limits`.
@@ -44,14 +44,14 @@ impl Decoder {
         } else {
             decompress(&mut reader, limits)?
         };
-        check_limit("bytes", body.len() as u64, limits.raw_bytes_max)?;
+        check_size_limit("bytes", body.len() as u64, limits.raw_bytes_max)?;
         let mut reader = Reader::new(body);
         let mut origins = vec![self.context.sender];
         if first_byte & BATCH_FLAG_HAS_ORIGIN_TABLE != 0 {
             read_origin_table(&mut reader, &mut origins)?;
         }
         let entries = self.decode_entries(&mut reader, &origins, limits)?;
-        Ok(DecodedBatch { relay: first_byte & BATCH_FLAG_RELAY != 0, entries })
+        Ok(DecodedBatch { relay: first_byte & BATCH_FLAG_RELAY_REQUESTED != 0, entries })
     }
 
     fn decode_entries(
@@ -68,7 +68,7 @@ impl Decoder {
             let entry = self.decode_entry(reader, &header, key)?;
             // Expanding a shape adds bytes that are not in the body, so the limit is checked again here.
             fragments_bytes += entry.fragment.len() as u64;
-            check_limit("bytes", fragments_bytes, limits.raw_bytes_max)?;
+            check_size_limit("bytes", fragments_bytes, limits.raw_bytes_max)?;
             entries.push(entry);
         }
         if reader.is_empty() { Ok(entries) } else { Err(BatchError::Malformed) }
@@ -84,55 +84,68 @@ impl Decoder {
         let partition = key.partition(self.context.partition_count);
         let base_origin =
             if sojourn_model::injected_bug!(DecoderMixesOrigins) { self.context.sender } else { origin };
-        let seq = self.history.last_seq(base_origin, partition).wrapping_add(header.seq_delta);
+        let seq = self.compression_history.last_seq(base_origin, partition).wrapping_add(header.seq_delta);
         // Sequence numbers start at 1.
         if seq == 0 {
             return Err(BatchError::Malformed);
         }
-        self.history.replace_seq(origin, partition, seq);
+        self.compression_history.replace_last_seq(origin, partition, seq);
         let fragment = match header.shape_id {
-            Some(shape) => self.decode_shaped_fragment(reader, shape, seq, header.length)?,
+            Some(shape) => self.decode_fragment_with_cached_shape(reader, shape, seq, header.length_bytes)?,
             None => {
-                let length = header.length.unwrap_or(reader.remaining());
-                self.record_full_fragment(reader.read_bytes(length)?, seq)
+                let length = header.length_bytes.unwrap_or(reader.remaining_len());
+                self.update_history_for_full_fragment(reader.read_bytes(length)?, seq)
             }
         };
-        Ok(LogEntry { origin, seq, key, ack: header.flags & ENTRY_FLAG_ACK != 0, fragment, trace: None })
+        Ok(LogEntry {
+            origin,
+            seq,
+            key,
+            ack: header.flags & ENTRY_FLAG_CONFIRMATION_REQUESTED != 0,
+            fragment,
+            trace: None,
+        })
     }
 
-    fn decode_shaped_fragment(
+    fn decode_fragment_with_cached_shape(
         &mut self,
         reader: &mut Reader,
         shape: u64,
         seq: u64,
         length: Option<usize>,
     ) -> Result<Bytes, BatchError> {
-        let shape = self.history.shape_by_id(shape).ok_or(BatchError::Malformed)?;
-        let fields = entry_fields::read_fields(reader, shape, seq, self.history.last_hlc, length)?;
-        let fragment = shape.fill(&fields);
-        self.history.last_hlc = fields.timestamp_hlc;
+        let shape = self.compression_history.shape_by_id(shape).ok_or(BatchError::Malformed)?;
+        let fields = entry_fields::read_variable_fields(
+            reader,
+            shape,
+            seq,
+            self.compression_history.last_timestamp_hlc,
+            length,
+        )?;
+        let fragment = shape.fill_placeholders(&fields);
+        self.compression_history.last_timestamp_hlc = fields.timestamp_hlc;
         Ok(fragment)
     }
 
     /// Updates the link's compression state for a fragment that was sent in full, so that it keeps matching
     /// the encoder's state. Returns the fragment unchanged.
-    fn record_full_fragment(&mut self, fragment: Bytes, seq: u64) -> Bytes {
+    fn update_history_for_full_fragment(&mut self, fragment: Bytes, seq: u64) -> Bytes {
         if let Some((shape, fields)) = split_fragment(&fragment, seq) {
-            self.history.last_hlc = fields.timestamp_hlc;
-            self.history.cache_shape(shape);
+            self.compression_history.last_timestamp_hlc = fields.timestamp_hlc;
+            self.compression_history.cache_shape(shape);
         }
         fragment
     }
 }
 
-fn check_limit(what: &'static str, actual: u64, limit: usize) -> Result<(), BatchError> {
-    if actual > limit as u64 { Err(BatchError::TooBig { what, actual, limit }) } else { Ok(()) }
+fn check_size_limit(unit: &'static str, actual: u64, limit: usize) -> Result<(), BatchError> {
+    if actual > limit as u64 { Err(BatchError::TooBig { what: unit, actual, limit }) } else { Ok(()) }
 }
 
 fn decompress(reader: &mut Reader, limits: BatchLimits) -> Result<Bytes, BatchError> {
     let raw_bytes = reader.read_varint()?;
     // Check the declared size first, so that a small batch cannot force a large allocation.
-    check_limit("bytes", raw_bytes, limits.raw_bytes_max)?;
+    check_size_limit("bytes", raw_bytes, limits.raw_bytes_max)?;
     let capacity = usize::try_from(raw_bytes).map_err(|_| BatchError::Malformed)?;
     let raw =
         zstd::bulk::decompress(&reader.read_remaining(), capacity).map_err(|_| BatchError::Malformed)?;
@@ -142,7 +155,7 @@ fn decompress(reader: &mut Reader, limits: BatchLimits) -> Result<Bytes, BatchEr
 fn read_origin_table(reader: &mut Reader, origins: &mut Vec<Origin>) -> Result<(), BatchError> {
     let count: usize = reader.read_varint_as()?;
     // Each origin takes at least two bytes. This check keeps a forged count from causing a large allocation.
-    if count > reader.remaining() / 2 {
+    if count > reader.remaining_len() / 2 {
         return Err(BatchError::Malformed);
     }
     for _ in 0..count {
@@ -161,7 +174,7 @@ struct EntryHeader {
     shape_id: Option<u64>,
     /// The length of the entry's fragment in bytes. If the entry has a `shape_id`, this is only the length of
     /// its last value. `None` for the batch's last entry, which extends to the end of the batch.
-    length: Option<usize>,
+    length_bytes: Option<usize>,
 }
 
 fn read_headers(
@@ -170,15 +183,18 @@ fn read_headers(
     limits: BatchLimits,
 ) -> Result<Vec<EntryHeader>, BatchError> {
     let mut headers: Vec<EntryHeader> = Vec::new();
-    while !reader.is_empty() && headers.last().is_none_or(|header| header.flags & ENTRY_FLAG_LAST == 0) {
-        check_limit("entries", headers.len() as u64 + 1, limits.entries_max)?;
+    while !reader.is_empty()
+        && headers.last().is_none_or(|header| header.flags & ENTRY_FLAG_LAST_IN_BATCH == 0)
+    {
+        check_size_limit("entries", headers.len() as u64 + 1, limits.entries_max)?;
         let flags = reader.read_varint()?;
         let origin_index = usize::try_from(flags >> ORIGIN_INDEX_SHIFT).map_err(|_| BatchError::Malformed)?;
         let origin = *origins.get(origin_index).ok_or(BatchError::Malformed)?;
-        let seq_delta = varint::unzigzag(reader.read_varint()?) as u64;
-        let shape_id = if flags & ENTRY_FLAG_HAS_SHAPE != 0 { Some(reader.read_varint()?) } else { None };
-        let length = if flags & ENTRY_FLAG_LAST != 0 { None } else { Some(reader.read_varint_as()?) };
-        headers.push(EntryHeader { flags, origin, seq_delta, shape_id, length });
+        let seq_delta = varint::zigzag_decode(reader.read_varint()?) as u64;
+        let shape_id = if flags & ENTRY_FLAG_HAS_SHAPE_ID != 0 { Some(reader.read_varint()?) } else { None };
+        let length_bytes =
+            if flags & ENTRY_FLAG_LAST_IN_BATCH != 0 { None } else { Some(reader.read_varint_as()?) };
+        headers.push(EntryHeader { flags, origin, seq_delta, shape_id, length_bytes });
     }
     Ok(headers)
 }
@@ -187,8 +203,8 @@ fn read_keys(reader: &mut Reader, headers: &[EntryHeader]) -> Result<Vec<Key>, B
     let mut keys: Vec<Key> = Vec::with_capacity(headers.len());
     for header in headers {
         let key = match keys.last() {
-            Some(previous) if header.flags & ENTRY_FLAG_SAME_KEY != 0 => *previous,
-            None if header.flags & ENTRY_FLAG_SAME_KEY != 0 => return Err(BatchError::Malformed),
+            Some(previous) if header.flags & ENTRY_FLAG_SAME_KEY_AS_PREVIOUS != 0 => *previous,
+            None if header.flags & ENTRY_FLAG_SAME_KEY_AS_PREVIOUS != 0 => return Err(BatchError::Malformed),
             _ => <[u8; 16]>::try_from(&reader.read_bytes(16)?[..])
                 .map(Key)
                 .map_err(|_| BatchError::Malformed)?,

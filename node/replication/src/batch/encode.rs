@@ -8,10 +8,11 @@ use sojourn_model::session::Origin;
 use sojourn_model::session::codec::split_fragment;
 use sojourn_storage::engine::LogEntry;
 
-use super::history::LinkHistory;
+use super::history::CompressionHistory;
 use super::{
-    BATCH_FLAG_COMPRESSED, BATCH_FLAG_HAS_ORIGIN_TABLE, BATCH_FLAG_RELAY, BatchContext, ENTRY_FLAG_ACK,
-    ENTRY_FLAG_HAS_SHAPE, ENTRY_FLAG_LAST, ENTRY_FLAG_SAME_KEY, ORIGIN_INDEX_SHIFT, VERSION, entry_fields,
+    BATCH_FLAG_COMPRESSED, BATCH_FLAG_HAS_ORIGIN_TABLE, BATCH_FLAG_RELAY_REQUESTED, BatchContext,
+    ENTRY_FLAG_CONFIRMATION_REQUESTED, ENTRY_FLAG_HAS_SHAPE_ID, ENTRY_FLAG_LAST_IN_BATCH,
+    ENTRY_FLAG_SAME_KEY_AS_PREVIOUS, ORIGIN_INDEX_SHIFT, VERSION, entry_fields,
 };
 use crate::varint;
 
@@ -23,14 +24,14 @@ const COMPRESSION_LEVEL: i32 = 1;
 /// the order in which they were encoded.
 pub struct Encoder {
     context: BatchContext,
-    history: LinkHistory,
+    compression_history: CompressionHistory,
 }
 
 impl Encoder {
     /// Creates an encoder for a newly opened link.
     #[must_use]
     pub fn new(context: BatchContext) -> Self {
-        Self { context, history: LinkHistory::default() }
+        Self { context, compression_history: CompressionHistory::default() }
     }
 
     /// Encodes `entries` as one batch. The body is compressed if it has at least `compress_bytes_min` bytes
@@ -39,7 +40,7 @@ impl Encoder {
     pub fn encode(&mut self, entries: &[Arc<LogEntry>], relay: bool, compress_bytes_min: usize) -> Vec<u8> {
         let (has_table, body) = self.encode_body(entries);
         let mut first_byte = VERSION << 4;
-        first_byte |= if relay { BATCH_FLAG_RELAY } else { 0 };
+        first_byte |= if relay { BATCH_FLAG_RELAY_REQUESTED } else { 0 };
         first_byte |= if has_table { BATCH_FLAG_HAS_ORIGIN_TABLE } else { 0 };
         // A compressed batch also carries the uncompressed length, so compression must save more than those
         // few bytes.
@@ -62,7 +63,7 @@ impl Encoder {
     /// Encodes `entries` as an uncompressed batch body. Returns a flag and the body. The flag is `true` if
     /// the body starts with a table of the entries' origins.
     fn encode_body(&mut self, entries: &[Arc<LogEntry>]) -> (bool, Vec<u8>) {
-        let origins = index_origins(entries, self.context.sender);
+        let origins = assign_origin_indexes(entries, self.context.sender);
         let bytes: usize = entries.iter().map(|entry| entry.fragment.len() + 24).sum();
         let mut out = Vec::with_capacity(bytes + origins.len() * 4);
         let has_table = origins.len() > 1;
@@ -75,16 +76,19 @@ impl Encoder {
         for (position, entry) in entries.iter().enumerate() {
             let last = position + 1 == entries.len();
             let same_key = previous_key.replace(entry.key) == Some(entry.key);
-            let (shape, length) = self.encode_content(&mut contents, entry);
+            let (shape, length) = self.encode_fragment(&mut contents, entry);
             let mut flags = origins.get(&entry.origin).copied().unwrap_or_default() << ORIGIN_INDEX_SHIFT;
-            flags |= if entry.ack { ENTRY_FLAG_ACK } else { 0 };
-            flags |= if last { ENTRY_FLAG_LAST } else { 0 };
-            flags |= if same_key { ENTRY_FLAG_SAME_KEY } else { 0 };
-            flags |= if shape.is_some() { ENTRY_FLAG_HAS_SHAPE } else { 0 };
+            flags |= if entry.ack { ENTRY_FLAG_CONFIRMATION_REQUESTED } else { 0 };
+            flags |= if last { ENTRY_FLAG_LAST_IN_BATCH } else { 0 };
+            flags |= if same_key { ENTRY_FLAG_SAME_KEY_AS_PREVIOUS } else { 0 };
+            flags |= if shape.is_some() { ENTRY_FLAG_HAS_SHAPE_ID } else { 0 };
             varint::write_varint(&mut out, flags);
             let partition = entry.key.partition(self.context.partition_count);
-            let previous_seq = self.history.replace_seq(entry.origin, partition, entry.seq);
-            varint::write_varint(&mut out, varint::zigzag(entry.seq.wrapping_sub(previous_seq) as i64));
+            let previous_seq = self.compression_history.replace_last_seq(entry.origin, partition, entry.seq);
+            varint::write_varint(
+                &mut out,
+                varint::zigzag_encode(entry.seq.wrapping_sub(previous_seq) as i64),
+            );
             if let Some(shape) = shape {
                 varint::write_varint(&mut out, shape);
             }
@@ -104,16 +108,17 @@ impl Encoder {
     /// that it shares with similar fragments), appends only the fields that vary.
     ///
     /// Returns the shape ID, if one was used, and the length to write in the entry's header.
-    fn encode_content(&mut self, out: &mut Vec<u8>, entry: &LogEntry) -> (Option<u64>, usize) {
+    fn encode_fragment(&mut self, out: &mut Vec<u8>, entry: &LogEntry) -> (Option<u64>, usize) {
         if let Some((shape, fields)) = split_fragment(&entry.fragment, entry.seq) {
-            let previous_hlc = std::mem::replace(&mut self.history.last_hlc, fields.timestamp_hlc);
-            if let Some(shape_id) = self.history.shape_id(&shape) {
-                entry_fields::write_fields(out, &shape, &fields, previous_hlc);
-                return (Some(shape_id), fields.values.last().map(Bytes::len).unwrap_or_default());
+            let previous_hlc =
+                std::mem::replace(&mut self.compression_history.last_timestamp_hlc, fields.timestamp_hlc);
+            if let Some(shape_id) = self.compression_history.shape_id(&shape) {
+                entry_fields::write_variable_fields(out, &shape, &fields, previous_hlc);
+                return (Some(shape_id), fields.attribute_values.last().map(Bytes::len).unwrap_or_default());
             }
             // The decoder derives the same shape from the full fragment below, so the shape needs no message
             // of its own.
-            self.history.cache_shape(shape);
+            self.compression_history.cache_shape(shape);
         }
         out.extend_from_slice(&entry.fragment);
         (None, entry.fragment.len())
@@ -122,7 +127,7 @@ impl Encoder {
 
 /// Numbers the distinct origins (writing nodes) of `entries` in order of first appearance. `sender` always
 /// gets index 0.
-fn index_origins(entries: &[Arc<LogEntry>], sender: Origin) -> BTreeMap<Origin, u64> {
+fn assign_origin_indexes(entries: &[Arc<LogEntry>], sender: Origin) -> BTreeMap<Origin, u64> {
     let mut origins = BTreeMap::from([(sender, 0)]);
     for entry in entries {
         let next = origins.len() as u64;

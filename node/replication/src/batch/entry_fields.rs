@@ -8,7 +8,7 @@
 //! age    = ms << 1 | has_counter, counter?      time from the session's creation to the stamp
 //! ```
 //!
-//! `stamp` is relative to the previous timestamp on the link. `last_seen_range` is relative to `stamp`, and
+//! `stamp` is relative to the previous timestamp on the link. `last_seen_byte_range` is relative to `stamp`, and
 //! zigzag-encoded. Each value is prefixed with its length, except for the last value, whose length is in the
 //! entry's header.
 
@@ -17,33 +17,33 @@ use sojourn_model::session::codec::{FragmentShape, VariableFields};
 use crate::varint::{self, ReadError, Reader};
 
 /// The mask for the 48 bits of wall-clock milliseconds in a timestamp.
-const WALL_MS_MASK: u64 = (1 << 48) - 1;
+const WALL_CLOCK_MS_MASK: u64 = (1 << 48) - 1;
 
 /// The largest difference between two hybrid logical clock timestamps that is encoded as a single varint. A
 /// larger difference is encoded as milliseconds and a logical counter, which would take more bytes for close
 /// timestamps.
-const COMPACT_DELTA_MAX: u64 = 0x3fff;
+const SINGLE_VARINT_TIMESTAMP_DELTA_MAX: u64 = 0x3fff;
 
 /// Appends the timestamps, sequence numbers and values of one fragment to `out`. The timestamp is encoded
 /// relative to `previous_hlc`, the last timestamp sent on the link.
-pub(super) fn write_fields(
+pub(super) fn write_variable_fields(
     out: &mut Vec<u8>,
     shape: &FragmentShape,
     fields: &VariableFields,
     previous_hlc: u64,
 ) {
     write_timestamp(out, fields.timestamp_hlc, previous_hlc);
-    let age_ms = (fields.timestamp_hlc >> 16).wrapping_sub(fields.created_hlc >> 16) & WALL_MS_MASK;
-    write_with_optional_counter(out, age_ms << 1, 0, fields.created_hlc & 0xffff);
-    if shape.has_last_seen() {
+    let age_ms = (fields.timestamp_hlc >> 16).wrapping_sub(fields.created_hlc >> 16) & WALL_CLOCK_MS_MASK;
+    write_varint_with_optional_counter(out, age_ms << 1, 0, fields.created_hlc & 0xffff);
+    if shape.has_last_seen_placeholder() {
         varint::write_varint(
             out,
-            varint::zigzag(fields.last_seen_ms.wrapping_sub(fields.timestamp_hlc >> 16) as i64),
+            varint::zigzag_encode(fields.last_seen_ms.wrapping_sub(fields.timestamp_hlc >> 16) as i64),
         );
     }
-    fields.seen_seqs.iter().for_each(|&seen| varint::write_varint(out, seen));
-    for (position, value) in fields.values.iter().enumerate() {
-        if position + 1 < fields.values.len() {
+    fields.causal_context_seqs.iter().for_each(|&seen| varint::write_varint(out, seen));
+    for (position, value) in fields.attribute_values.iter().enumerate() {
+        if position + 1 < fields.attribute_values.len() {
             varint::write_varint(out, value.len() as u64);
         }
         out.extend_from_slice(value);
@@ -52,45 +52,45 @@ pub(super) fn write_fields(
 
 /// Reads the timestamps, sequence numbers and values that [`write_variable_fields`] wrote. The last value has
 /// `length` bytes, or extends to the end of the input if `length` is `None`.
-pub(super) fn read_fields(
+pub(super) fn read_variable_fields(
     reader: &mut Reader,
     shape: &FragmentShape,
-    seq: u64,
+    write_seq: u64,
     previous_hlc: u64,
     length: Option<usize>,
 ) -> Result<VariableFields, ReadError> {
     let mut fields = VariableFields {
-        seq,
+        write_seq,
         timestamp_hlc: read_timestamp(reader, previous_hlc)?,
         ..VariableFields::default()
     };
     let age = reader.read_varint()?;
-    let created_ms = (fields.timestamp_hlc >> 16).wrapping_sub(age >> 1) & WALL_MS_MASK;
+    let created_ms = (fields.timestamp_hlc >> 16).wrapping_sub(age >> 1) & WALL_CLOCK_MS_MASK;
     fields.created_hlc = created_ms << 16 | read_optional_counter(reader, age & 1 != 0)?;
-    if shape.has_last_seen() {
-        let after_ms = varint::unzigzag(reader.read_varint()?) as u64;
+    if shape.has_last_seen_placeholder() {
+        let after_ms = varint::zigzag_decode(reader.read_varint()?) as u64;
         fields.last_seen_ms = (fields.timestamp_hlc >> 16).wrapping_add(after_ms);
     }
-    for _ in 0..shape.seen_count() {
-        fields.seen_seqs.push(reader.read_varint()?);
+    for _ in 0..shape.causal_context_seq_count() {
+        fields.causal_context_seqs.push(reader.read_varint()?);
     }
-    let values = shape.values_count();
+    let values = shape.attribute_value_count();
     for position in 1..=values {
-        let rest = reader.remaining();
+        let rest = reader.remaining_len();
         let length = if position < values { reader.read_varint_as()? } else { length.unwrap_or(rest) };
-        fields.values.push(reader.read_bytes(length)?);
+        fields.attribute_values.push(reader.read_bytes(length)?);
     }
     Ok(fields)
 }
 
 fn write_timestamp(out: &mut Vec<u8>, stamp: u64, previous_hlc: u64) {
     let difference = stamp.wrapping_sub(previous_hlc);
-    if difference <= COMPACT_DELTA_MAX {
+    if difference <= SINGLE_VARINT_TIMESTAMP_DELTA_MAX {
         return varint::write_varint(out, difference << 1);
     }
     // The delta is signed, because entries from different origins are not in timestamp order.
-    let after_ms = varint::zigzag((stamp >> 16) as i64 - (previous_hlc >> 16) as i64);
-    write_with_optional_counter(out, after_ms << 2 | 1, 1, stamp & 0xffff);
+    let after_ms = varint::zigzag_encode((stamp >> 16) as i64 - (previous_hlc >> 16) as i64);
+    write_varint_with_optional_counter(out, after_ms << 2 | 1, 1, stamp & 0xffff);
 }
 
 fn read_timestamp(reader: &mut Reader, previous_hlc: u64) -> Result<u64, ReadError> {
@@ -98,13 +98,14 @@ fn read_timestamp(reader: &mut Reader, previous_hlc: u64) -> Result<u64, ReadErr
     if head & 1 == 0 {
         return Ok(previous_hlc.wrapping_add(head >> 1));
     }
-    let wall_ms = (previous_hlc >> 16).wrapping_add(varint::unzigzag(head >> 2) as u64) & WALL_MS_MASK;
+    let wall_ms =
+        (previous_hlc >> 16).wrapping_add(varint::zigzag_decode(head >> 2) as u64) & WALL_CLOCK_MS_MASK;
     Ok(wall_ms << 16 | read_optional_counter(reader, head & 2 != 0)?)
 }
 
 /// Appends `number` as a varint, followed by `counter` unless it is zero. The bit at position `bit` of
 /// `number` must be clear, because this function sets it to signal that a counter follows.
-fn write_with_optional_counter(out: &mut Vec<u8>, number: u64, bit: u32, counter: u64) {
+fn write_varint_with_optional_counter(out: &mut Vec<u8>, number: u64, bit: u32, counter: u64) {
     varint::write_varint(out, number | u64::from(counter != 0) << bit);
     if counter != 0 {
         varint::write_varint(out, counter);

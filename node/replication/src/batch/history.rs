@@ -14,35 +14,37 @@ use sojourn_model::session::{Origin, Partition};
 const CACHED_SHAPES_MAX: usize = 1024;
 
 /// The maximum number of (origin, partition) pairs whose last sequence number is cached.
-const CACHED_SEQS_MAX: usize = 32_768;
+const CACHED_SEQUENCE_NUMBERS_MAX: usize = 32_768;
 
 /// The recent timestamps, sequence numbers and fragment structures that are used to compress the batches in
 /// one direction of a link.
 #[derive(Default)]
-pub(super) struct LinkHistory {
+pub(super) struct CompressionHistory {
     /// The hybrid logical clock timestamp from which the next fragment's timestamp is delta-encoded. Only
     /// fragments that `split_fragment` can split update it.
-    pub(super) last_hlc: u64,
-    last_seqs: BTreeMap<(Origin, Partition), u64>,
+    pub(super) last_timestamp_hlc: u64,
+    last_seq_by_origin_and_partition: BTreeMap<(Origin, Partition), u64>,
     shapes_by_id: Vec<FragmentShape>,
     ids_by_shape: BTreeMap<FragmentShape, usize>,
-    added_shape_count: usize,
+    total_shapes_inserted: usize,
 }
 
-impl LinkHistory {
+impl CompressionHistory {
     /// Records the latest sequence number of `origin` in `partition`. Returns the previous one, or 0 if none
     /// is cached.
-    pub(super) fn replace_seq(&mut self, origin: Origin, partition: Partition, seq: u64) -> u64 {
+    pub(super) fn replace_last_seq(&mut self, origin: Origin, partition: Partition, seq: u64) -> u64 {
         // Both ends clear the cache at the same entry, so they keep computing deltas from the same base.
-        if self.last_seqs.len() >= CACHED_SEQS_MAX && !self.last_seqs.contains_key(&(origin, partition)) {
-            self.last_seqs.clear();
+        if self.last_seq_by_origin_and_partition.len() >= CACHED_SEQUENCE_NUMBERS_MAX
+            && !self.last_seq_by_origin_and_partition.contains_key(&(origin, partition))
+        {
+            self.last_seq_by_origin_and_partition.clear();
         }
-        self.last_seqs.insert((origin, partition), seq).unwrap_or_default()
+        self.last_seq_by_origin_and_partition.insert((origin, partition), seq).unwrap_or_default()
     }
 
     /// Returns the last sequence number of `origin` in `partition`, or 0 if none is cached.
     pub(super) fn last_seq(&self, origin: Origin, partition: Partition) -> u64 {
-        self.last_seqs.get(&(origin, partition)).copied().unwrap_or_default()
+        self.last_seq_by_origin_and_partition.get(&(origin, partition)).copied().unwrap_or_default()
     }
 
     pub(super) fn shape_id(&self, shape: &FragmentShape) -> Option<u64> {
@@ -59,8 +61,8 @@ impl LinkHistory {
         if self.ids_by_shape.contains_key(&shape) {
             return;
         }
-        let id = self.added_shape_count % CACHED_SHAPES_MAX;
-        self.added_shape_count += 1;
+        let id = self.total_shapes_inserted % CACHED_SHAPES_MAX;
+        self.total_shapes_inserted += 1;
         self.ids_by_shape.insert(shape.clone(), id);
         match self.shapes_by_id.get_mut(id) {
             Some(slot) => {
@@ -86,14 +88,14 @@ mod tests {
             absolute_deadline_ms: 1,
             idle_timeout_ms: 1,
             generation: sojourn_model::session::Generation::NONE,
-            tag: 0,
+            logout_rule_tag: 0,
         };
         split_fragment(&Session::new(birth).encode(), 1).unwrap().0
     }
 
     #[test]
     fn evicts_oldest_shape_when_full() {
-        let mut history = LinkHistory::default();
+        let mut history = CompressionHistory::default();
         for namespace in 0..=CACHED_SHAPES_MAX {
             history.cache_shape(shape_for_namespace(namespace));
             history.cache_shape(shape_for_namespace(namespace));
@@ -110,14 +112,17 @@ mod tests {
 
     #[test]
     fn sequence_number_cache_is_bounded() {
-        let mut history = LinkHistory::default();
+        let mut history = CompressionHistory::default();
         let origin = |incarnation| Origin { replica: ReplicaId(1), incarnation };
-        let count = u32::try_from(CACHED_SEQS_MAX).unwrap();
+        let count = u32::try_from(CACHED_SEQUENCE_NUMBERS_MAX).unwrap();
         for incarnation in 0..count {
-            assert_eq!(history.replace_seq(origin(incarnation), Partition(0), 7), 0);
+            assert_eq!(history.replace_last_seq(origin(incarnation), Partition(0), 7), 0);
         }
-        assert_eq!(history.replace_seq(origin(5), Partition(0), 8), 7);
-        assert_eq!(history.replace_seq(origin(count), Partition(0), 7), 0);
-        assert_eq!((history.last_seqs.len(), history.last_seq(origin(5), Partition(0))), (1, 0));
+        assert_eq!(history.replace_last_seq(origin(5), Partition(0), 8), 7);
+        assert_eq!(history.replace_last_seq(origin(count), Partition(0), 7), 0);
+        assert_eq!(
+            (history.last_seq_by_origin_and_partition.len(), history.last_seq(origin(5), Partition(0))),
+            (1, 0)
+        );
     }
 }

@@ -37,14 +37,14 @@ pub use encode::Encoder;
 
 /// The version of the batch format, stored in the high four bits of the first byte.
 const VERSION: u8 = 1;
-const BATCH_FLAG_RELAY: u8 = 1;
+const BATCH_FLAG_RELAY_REQUESTED: u8 = 1;
 const BATCH_FLAG_COMPRESSED: u8 = 2;
 const BATCH_FLAG_HAS_ORIGIN_TABLE: u8 = 4;
 
-const ENTRY_FLAG_ACK: u64 = 1;
-const ENTRY_FLAG_LAST: u64 = 2;
-const ENTRY_FLAG_SAME_KEY: u64 = 4;
-const ENTRY_FLAG_HAS_SHAPE: u64 = 8;
+const ENTRY_FLAG_CONFIRMATION_REQUESTED: u64 = 1;
+const ENTRY_FLAG_LAST_IN_BATCH: u64 = 2;
+const ENTRY_FLAG_SAME_KEY_AS_PREVIOUS: u64 = 4;
+const ENTRY_FLAG_HAS_SHAPE_ID: u64 = 8;
 const ORIGIN_INDEX_SHIFT: u32 = 4;
 
 /// The parameters for encoding and decoding batches of log entries. Both ends of a replication link know them

@@ -8,16 +8,17 @@
 use std::time::Duration;
 
 use super::link::Link;
-use super::readiness::LAG_MAX;
-use super::{Core, Effect, EventContext, LEASE_DURATION};
+use super::readiness::SERVING_LAG_MAX;
+use super::{Effect, EventContext, LEASE_DURATION, ReplicationCore};
 
-impl Core {
-    pub(super) fn update_throttle(&mut self, context: &mut EventContext<'_>) {
+impl ReplicationCore {
+    pub(super) fn update_write_throttle(&mut self, context: &mut EventContext<'_>) {
         let links = self.neighbors().filter_map(|id| self.peers.get(&id)?.link.as_ref());
-        let until = links.filter_map(|link| throttle_until(link, self.config.backlog_bytes_max)).max();
+        let until =
+            links.filter_map(|link| write_throttle_deadline(link, self.config.backlog_bytes_max)).max();
         let until = until.filter(|until| *until > context.now).unwrap_or_default();
-        if std::mem::replace(&mut self.throttled_until, until) != until {
-            context.effects.push(Effect::Throttle { until });
+        if std::mem::replace(&mut self.writes_throttled_until, until) != until {
+            context.effects.push(Effect::ThrottleWrites { until });
         }
     }
 }
@@ -25,13 +26,14 @@ impl Core {
 /// Returns the monotonic time until which local writes must wait because of the link's unacknowledged
 /// entries. Returns `None` if there are at most `backlog_bytes_max` bytes of them, or if the peer is catching
 /// up from the log.
-fn throttle_until(link: &Link, backlog_bytes_max: usize) -> Option<Duration> {
-    if link.in_flight_bytes + link.send_queue.bytes() <= backlog_bytes_max || !link.catch_up_ranges.is_empty()
+fn write_throttle_deadline(link: &Link, backlog_bytes_max: usize) -> Option<Duration> {
+    if link.in_flight_bytes + link.send_queue.size_bytes() <= backlog_bytes_max
+        || !link.catch_up_ranges.is_empty()
     {
         return None;
     }
-    let oldest = link.in_flight.front().or(link.send_queue.front())?.queued_at;
+    let oldest = link.in_flight_entries.front().or(link.send_queue.front())?.queued_at;
     // Each acknowledgment extends the throttling by one lease, so a frozen neighbor soon stops blocking
-    // writers. The `LAG_MAX` cap does the same for a neighbor that is very slow.
-    Some((oldest.max(link.last_ack_at) + LEASE_DURATION).min(oldest + LAG_MAX))
+    // writers. The `SERVING_LAG_MAX` cap does the same for a neighbor that is very slow.
+    Some((oldest.max(link.last_ack_at) + LEASE_DURATION).min(oldest + SERVING_LAG_MAX))
 }

@@ -7,52 +7,52 @@ use sojourn_model::session::{Origin, Partition, ReplicaId};
 use sojourn_storage::engine::{LogEntry, LogPage, LogRange};
 
 use super::link::{CatchUpRange, OutboundEntry, entry_size_bytes};
-use super::{Core, Effect, EventContext, Message};
+use super::{Effect, EventContext, Message, ReplicationCore};
 
-impl Core {
+impl ReplicationCore {
     /// Requests a log read for the next entries that `peer` is missing, if the link's flow-control window has
     /// enough free space. At most one read per peer is in flight.
     pub(super) fn request_log_page(&mut self, peer: ReplicaId, context: &mut EventContext<'_>) {
         let config = &self.config;
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
         if link.catch_up_ranges.is_empty() {
-            link.lagging_since = None;
+            link.buffer_overflowed_at = None;
             return;
         }
         let window_bytes_free = config.in_flight_bytes_max.saturating_sub(link.in_flight_bytes);
         // Wait for acknowledgments until a full page fits, because small pages would need too many log reads.
         let bytes_max = config.batch_bytes_max.min(config.in_flight_bytes_max / 2);
         let is_full = link.buffered_bytes() + bytes_max > config.buffer_bytes_max;
-        if link.reserved_read_bytes.is_some() || window_bytes_free < bytes_max || is_full {
+        if link.bytes_reserved_for_log_read.is_some() || window_bytes_free < bytes_max || is_full {
             return;
         }
         // Reserve buffer space now, so that the page still fits when the read completes.
-        link.reserved_read_bytes = Some(bytes_max);
+        link.bytes_reserved_for_log_read = Some(bytes_max);
         let range = |(&(partition, origin), range): (&(Partition, Origin), &CatchUpRange)| LogRange {
             partition,
             origin,
-            after: range.after_seq,
-            until: range.until_seq,
+            after_seq: range.after_seq,
+            last_seq: range.until_seq,
         };
-        let ranges = link.catch_up_ranges.iter().map(range).collect();
-        context.effects.push(Effect::ReadLog { peer, link: link.id, ranges, bytes_max });
+        let missing_ranges = link.catch_up_ranges.iter().map(range).collect();
+        context.effects.push(Effect::ReadLog { peer, link: link.id, missing_ranges, bytes_max });
     }
 
     /// Sends a lagging peer the entries that were read from the log for it, and removes them from the ranges
     /// that it still lacks.
-    pub(super) fn on_log_page(
+    pub(super) fn on_log_page_read(
         &mut self,
         to: ReplicaId,
         link_id: u64,
         page: LogPage,
         context: &mut EventContext<'_>,
     ) {
-        if self.current_link(to, link_id).and_then(|link| link.reserved_read_bytes.take()).is_none() {
+        if self.current_link(to, link_id).and_then(|link| link.bytes_reserved_for_log_read.take()).is_none() {
             return;
         }
         self.send_log_entries(to, page.entries, context);
         let Some(link) = self.current_link(to, link_id) else { return };
-        for (key, reached) in page.read_up_to {
+        for (key, reached) in page.last_seq_read {
             let Some(range) = link.catch_up_ranges.get_mut(&key) else { continue };
             range.after_seq = range.after_seq.max(reached);
             if range.after_seq >= range.until_seq {
@@ -62,15 +62,15 @@ impl Core {
         // A partial page means that the peer has nearly caught up, so pushing resumes. Waiting for all ranges
         // to close would not work: under constant writes, some range is always open.
         if !page.is_full {
-            link.lagging_since = None;
+            link.buffer_overflowed_at = None;
         }
-        if !page.truncated.is_empty() {
-            link.catch_up_ranges.retain(|(partition, _), _| !page.truncated.contains(partition));
+        if !page.truncated_partitions.is_empty() {
+            link.catch_up_ranges.retain(|(partition, _), _| !page.truncated_partitions.contains(partition));
             if !sojourn_model::injected_bug!(TruncationIsNotTold) {
-                context.send(to, Message::LogTruncated(page.truncated));
+                context.send_message(to, Message::LogTruncated(page.truncated_partitions));
             }
         }
-        self.flush(to, context);
+        self.send_queued_entries(to, context);
     }
 
     fn send_log_entries(&mut self, to: ReplicaId, entries: Vec<LogEntry>, context: &mut EventContext<'_>) {
@@ -81,22 +81,22 @@ impl Core {
             let partition = entry.key.partition(partition_count);
             let range =
                 peer.link.as_ref().and_then(|link| link.catch_up_ranges.get(&(partition, entry.origin)));
-            if let Some(&CatchUpRange { should_relay, missing_since: queued_at, .. }) = range
-                && !peer.is_delivered(partition, entry.origin, entry.seq)
+            if let Some(&CatchUpRange { peer_should_relay, missing_since: queued_at, .. }) = range
+                && !peer.is_entry_delivered(partition, entry.origin, entry.seq)
             {
-                outbound.push(OutboundEntry { entry: Arc::new(entry), should_relay, queued_at });
+                outbound.push(OutboundEntry { entry: Arc::new(entry), peer_should_relay, queued_at });
             }
         }
         let Some(link) = &mut peer.link else { return };
         // A batch has one relay flag. The sort is stable, so each range stays in order.
-        outbound.sort_by_key(|outbound| outbound.should_relay);
-        for group in outbound.chunk_by(|one, next| one.should_relay == next.should_relay) {
+        outbound.sort_by_key(|outbound| outbound.peer_should_relay);
+        for group in outbound.chunk_by(|one, next| one.peer_should_relay == next.peer_should_relay) {
             group.iter().for_each(|outbound| link.mark_in_flight(outbound.clone()));
-            let should_relay = group.iter().any(|outbound| outbound.should_relay);
+            let peer_should_relay = group.iter().any(|outbound| outbound.peer_should_relay);
             for entries in
                 split_into_batches(group, self.config.batch_bytes_max, self.config.batch_entries_max)
             {
-                context.effects.push(Effect::SendEntries { to, entries, relay: should_relay });
+                context.effects.push(Effect::SendEntries { to, entries, relay: peer_should_relay });
             }
         }
     }
@@ -111,14 +111,14 @@ impl Core {
         until_seq: u64,
         missing_since: Duration,
     ) {
-        let should_relay = self.should_relay(peer, key.0);
+        let peer_should_relay = self.should_peer_relay(peer, key.0);
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
         // An existing range keeps its start, so that entries in flight are not sent twice. A later gossip
         // round finds any earlier entries that are still missing.
         let range = link.catch_up_ranges.entry(key).or_insert(CatchUpRange {
             after_seq,
             until_seq,
-            should_relay,
+            peer_should_relay,
             missing_since,
         });
         range.until_seq = range.until_seq.max(until_seq);
@@ -126,9 +126,9 @@ impl Core {
 
     /// Returns whether `peer` must forward the partition's entries to the other replicas in its region. That
     /// is the case if the peer is in a remote region that has more than one replica.
-    fn should_relay(&self, peer: ReplicaId, partition: Partition) -> bool {
+    fn should_peer_relay(&self, peer: ReplicaId, partition: Partition) -> bool {
         let Some(region) = self.topology.region_of(peer) else { return false };
-        let replicas = self.topology.replicas(partition).and_then(|regions| regions.get(region));
+        let replicas = self.topology.write_replicas(partition).and_then(|regions| regions.get(region));
         region != self.topology.region() && replicas.is_some_and(|replicas| replicas.len() > 1)
     }
 }

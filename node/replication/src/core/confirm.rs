@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use sojourn_model::session::{Dot, Origin, Partition};
 
-use super::{Confirmation, Core, EventContext, Message};
+use super::{EventContext, Message, ReplicationCore, WriteConfirmation};
 
 /// The maximum number of write confirmations that are kept per peer for resending, at ten bytes each. The
 /// limit exceeds the number of writes that a peer waits for concurrently.
@@ -19,36 +19,36 @@ const RECENT_CONFIRMATIONS_MAX: usize = 1_024;
 /// to a single run of that peer.
 #[derive(Debug, Default)]
 pub(super) struct RecentConfirmations {
-    incarnation: u32,
-    dots: VecDeque<(Partition, u64)>,
+    peer_incarnation: u32,
+    confirmed_writes: VecDeque<(Partition, u64)>,
 }
 
 impl RecentConfirmations {
-    fn record(&mut self, incarnation: u32, dots: &[(Partition, u64)]) {
-        if incarnation != self.incarnation {
+    fn record_confirmed_writes(&mut self, peer_incarnation: u32, dots: &[(Partition, u64)]) {
+        if peer_incarnation != self.peer_incarnation {
             // Writes of an earlier incarnation are no longer waiting for confirmations.
-            *self = Self { incarnation, dots: VecDeque::new() };
+            *self = Self { peer_incarnation, confirmed_writes: VecDeque::new() };
         }
-        self.dots.extend(dots);
-        let surplus = self.dots.len().saturating_sub(RECENT_CONFIRMATIONS_MAX);
-        self.dots.drain(..surplus);
+        self.confirmed_writes.extend(dots);
+        let surplus = self.confirmed_writes.len().saturating_sub(RECENT_CONFIRMATIONS_MAX);
+        self.confirmed_writes.drain(..surplus);
     }
 
     /// Returns the confirmations to resend on a new link to the peer `origin`. Returns `None` if there are
     /// none, or if the peer has restarted since it made the writes.
-    pub(super) fn to_resend(&self, origin: Origin) -> Option<Confirmation> {
-        let should_resend = origin.incarnation == self.incarnation && !self.dots.is_empty();
-        should_resend.then(|| Confirmation {
-            incarnation: self.incarnation,
-            dots: self.dots.iter().copied().collect(),
+    pub(super) fn confirmation_to_resend(&self, origin: Origin) -> Option<WriteConfirmation> {
+        let should_resend = origin.incarnation == self.peer_incarnation && !self.confirmed_writes.is_empty();
+        should_resend.then(|| WriteConfirmation {
+            incarnation: self.peer_incarnation,
+            dots: self.confirmed_writes.iter().copied().collect(),
         })
     }
 }
 
-impl Core {
+impl ReplicationCore {
     /// Notifies the nodes that wrote the `synced` entries that this node has synced them to disk. Keeps the
     /// confirmations for resending after a reconnect.
-    pub(super) fn confirm_to_origins(
+    pub(super) fn send_write_confirmations(
         &mut self,
         synced: Vec<(Partition, Dot)>,
         context: &mut EventContext<'_>,
@@ -59,10 +59,10 @@ impl Core {
         }
         for (origin, dots) in by_origin {
             let Some(peer) = self.peers.get_mut(&origin.replica) else { continue };
-            peer.recent_confirmations.record(origin.incarnation, &dots);
+            peer.recent_confirmations.record_confirmed_writes(origin.incarnation, &dots);
             if peer.link.is_some() {
-                let applied = Confirmation { incarnation: origin.incarnation, dots };
-                context.send(origin.replica, Message::Applied(applied));
+                let applied = WriteConfirmation { incarnation: origin.incarnation, dots };
+                context.send_message(origin.replica, Message::Applied(applied));
             }
         }
     }
@@ -81,15 +81,15 @@ mod tests {
     #[test]
     fn resends_recent_confirmations_of_latest_incarnation() {
         let mut recent = RecentConfirmations::default();
-        assert_eq!(recent.to_resend(origin(1)), None);
+        assert_eq!(recent.confirmation_to_resend(origin(1)), None);
         for seq in 0..RECENT_CONFIRMATIONS_MAX as u64 + 7 {
-            recent.record(1, &[(Partition(0), seq)]);
+            recent.record_confirmed_writes(1, &[(Partition(0), seq)]);
         }
-        let again = recent.to_resend(origin(1)).unwrap();
+        let again = recent.confirmation_to_resend(origin(1)).unwrap();
         assert_eq!((again.dots.len(), again.dots[0]), (RECENT_CONFIRMATIONS_MAX, (Partition(0), 7)));
-        recent.record(2, &[(Partition(3), 1)]);
-        assert_eq!(recent.to_resend(origin(1)), None);
-        let again = Confirmation { incarnation: 2, dots: vec![(Partition(3), 1)] };
-        assert_eq!(recent.to_resend(origin(2)), Some(again));
+        recent.record_confirmed_writes(2, &[(Partition(3), 1)]);
+        assert_eq!(recent.confirmation_to_resend(origin(1)), None);
+        let again = WriteConfirmation { incarnation: 2, dots: vec![(Partition(3), 1)] };
+        assert_eq!(recent.confirmation_to_resend(origin(2)), Some(again));
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use sojourn_model::session::ReplicaId;
 
-use super::Core;
+use super::ReplicationCore;
 
 /// The state of this node's connections to the other nodes in its region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct RegionConnectivity {
     pub missing: Vec<ReplicaId>,
 }
 
-impl Core {
+impl ReplicationCore {
     /// Returns the current state of this node's connections within its region, and records whether it has
     /// reached a majority.
     pub fn region_connectivity(&mut self, now: Duration) -> RegionConnectivity {
@@ -36,7 +36,7 @@ impl Core {
         self.has_reached_region_majority |= has_majority;
         let missing = missing.into_iter().map(|(id, _)| *id).filter(|_| !has_majority).collect();
         RegionConnectivity {
-            is_awaited: !self.has_reached_region_majority && now < self.region_majority_deadline,
+            is_awaited: !self.has_reached_region_majority && now < self.region_majority_wait_deadline,
             missing,
         }
     }
@@ -46,7 +46,7 @@ impl Core {
 #[doc(hidden)]
 pub type Company = RegionConnectivity;
 
-impl Core {
+impl ReplicationCore {
     #[deprecated(note = "renamed to `region_connectivity`")]
     #[doc(hidden)]
     pub fn company(&mut self, now: Duration) -> RegionConnectivity {
@@ -62,16 +62,21 @@ mod tests {
     use super::super::{Event, ReplicationConfig};
     use super::*;
 
-    fn new_core(regions: &[u16]) -> Core {
-        Core::new(ReplicationConfig::default(), topology(1, regions), CLOCK_BOUNDS, clock_at(Duration::ZERO))
+    fn new_core(regions: &[u16]) -> ReplicationCore {
+        ReplicationCore::new(
+            ReplicationConfig::default(),
+            topology(1, regions),
+            CLOCK_BOUNDS,
+            clock_at(Duration::ZERO),
+        )
     }
 
-    fn handle_event(core: &mut Core, event: Event) {
+    fn handle_event(core: &mut ReplicationCore, event: Event) {
         let mut rng = StdRng::seed_from_u64(1);
-        core.handle(event, clock_at(Duration::from_millis(100)), &FakeEngine::default(), &mut rng);
+        core.handle_event(event, clock_at(Duration::from_millis(100)), &FakeEngine::default(), &mut rng);
     }
 
-    fn connectivity_at(core: &mut Core, ms: u64) -> (bool, Vec<u16>) {
+    fn connectivity_at(core: &mut ReplicationCore, ms: u64) -> (bool, Vec<u16>) {
         let RegionConnectivity { is_awaited, missing } = core.region_connectivity(Duration::from_millis(ms));
         (is_awaited, missing.into_iter().map(|replica| replica.0).collect())
     }

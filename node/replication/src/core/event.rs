@@ -6,7 +6,7 @@ use std::time::Duration;
 use sojourn_model::session::{Dot, Origin, Partition, ReplicaId};
 use sojourn_storage::engine::{ClockVerdict, DiskWatermark, Gap, LogEntry, LogPage, LogRange};
 
-use super::{LeaseGrant, LeaseRequest, PartitionDigests, PartitionFloors, Topology};
+use super::{LeaseGrant, LeaseRequest, PartitionDigests, RetiredOriginsByPartition, Topology};
 use crate::vectors::PartitionVectors;
 
 /// An input to the replication core.
@@ -79,28 +79,28 @@ pub enum Event {
     RecordsCompared(Vec<(Partition, RecordComparison)>),
     /// Reports which features a connecting peer's release supports. The caller delivers this event before
     /// [`Self::Connected`].
-    PeerCapabilities {
+    PeerCapabilitiesReported {
         /// The peer that is connecting.
         peer: ReplicaId,
         /// Whether the peer runs an older release that does not support read leases for Redis keys.
         lacks_lease_support: bool,
         /// Whether the peer's release supports the recovery features: removing past runs of nodes from
         /// version vectors, and transferring only the records that differ.
-        supports_recovery: bool,
+        supports_retirement_and_reconciliation: bool,
     },
     /// Reports whether this node can open connections to a peer. An open link is no proof, because the peer
     /// may have opened it.
-    DialabilityChanged {
+    OutboundConnectivityChanged {
         /// The peer that this node tries to dial.
         peer: ReplicaId,
         /// The ID of the replication link to the peer that was open when the connection was tested.
-        link: u64,
+        link_id: u64,
         /// Whether an outgoing connection to the peer has succeeded.
         is_dialable: bool,
     },
     /// Reports whether this node is serving requests. Only a serving node may become the owner that commits a
     /// partition's Redis writes.
-    ServingChanged(bool),
+    ServingStatusChanged(bool),
     /// A client is reading or writing Redis keys on this node. The node must keep renewing its leases, which
     /// permit it to serve those keys from its own copy.
     LeasesNeeded,
@@ -131,7 +131,7 @@ pub enum Message {
     },
     /// Confirms that the sender has applied the listed writes and synced them to disk. The receiver is the
     /// node that originally accepted the writes.
-    Applied(Confirmation),
+    Applied(WriteConfirmation),
     /// Starts a gossip exchange. It carries hashes of the sender's version vectors and records, which the
     /// receiver compares with its own.
     Hashes(GossipHashes),
@@ -187,26 +187,26 @@ pub enum Message {
     LeaseGrant(LeaseGrant),
     /// Proposes to remove past runs of nodes (origins) from the version vectors, and asks the receiver to
     /// vote.
-    RetireProposal {
+    OriginRetirementProposal {
         /// The number of this voting round. The receiver repeats it in its vote.
         round: u64,
         /// The past runs of nodes (origins) that each partition's version vector would omit if the proposal
         /// passes. Includes the origins that are already retired.
-        floors: PartitionFloors,
+        retired_origins: RetiredOriginsByPartition,
     },
     /// The sender's vote on a proposal to remove past runs of nodes (origins) from the version vectors.
-    RetireVote {
+    OriginRetirementVote {
         /// The number of the voting round, copied from the proposal.
         round: u64,
         /// The partitions for which the sender votes against the proposal, because its log entries do not
         /// match the proposed ones.
-        rejected: Vec<Partition>,
+        rejected_partitions: Vec<Partition>,
     },
     /// Announces that the sender has removed these past runs of nodes (origins) from its version vectors.
-    OriginsRetired(PartitionFloors),
+    OriginsRetired(RetiredOriginsByPartition),
     /// The high-water mark that the receiver's disk had reached before its last restart, as the sender
     /// remembers it. The receiver uses it to detect a restore from an old snapshot.
-    PreviousDiskMark(DiskWatermark),
+    DiskWatermarkBeforeRestart(DiskWatermark),
 }
 
 /// Hashes that let two nodes check cheaply whether their shared partitions are identical.
@@ -223,7 +223,7 @@ pub struct GossipHashes {
 
 /// Notifies the node that accepted some writes that the sender has synced them to disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Confirmation {
+pub struct WriteConfirmation {
     /// The incarnation (restart number) that the receiver had when it accepted the confirmed writes.
     pub incarnation: u32,
     /// The partition and sequence number of each confirmed write.
@@ -244,7 +244,7 @@ pub struct Heartbeat {
     /// The sender's wall clock in milliseconds since the Unix epoch, or 0 if not reported.
     pub wall_ms: u64,
     /// The number of the first log block that the sender has not yet synced to disk, or 0 if not reported.
-    pub synced_block: u64,
+    pub first_unsynced_block: u64,
 }
 
 /// The reason why this node closes a link.
@@ -286,7 +286,7 @@ pub enum Effect {
         /// The ID of the link on which the entries will be sent.
         link: u64,
         /// All ranges of log entries that the peer still lacks.
-        ranges: Vec<LogRange>,
+        missing_ranges: Vec<LogRange>,
         /// The approximate maximum size of the entries to read, in bytes.
         bytes_max: usize,
     },
@@ -314,7 +314,7 @@ pub enum Effect {
     Release(Vec<Partition>),
     /// Remove these past runs of nodes (origins) from the version vectors, because their writes have reached
     /// every replica.
-    RetireOrigins(PartitionFloors),
+    RetireOrigins(RetiredOriginsByPartition),
     /// Check whether this node's disk was restored from an old snapshot. The value is the high-water mark
     /// that the disk had reached before the restart, as a peer remembers it.
     CheckDiskRollback(DiskWatermark),
@@ -327,7 +327,7 @@ pub enum Effect {
         until: Duration,
     },
     /// Block local writes while the region's replicas catch up.
-    Throttle {
+    ThrottleWrites {
         /// The monotonic time until which writes are blocked. Zero unblocks them.
         until: Duration,
     },
@@ -350,9 +350,9 @@ pub type Contained = RecordComparison;
 #[doc(hidden)]
 pub type Hashes = GossipHashes;
 
-#[deprecated(note = "renamed to `Confirmation`")]
+#[deprecated(note = "renamed to `WriteConfirmation`")]
 #[doc(hidden)]
-pub type Applied = Confirmation;
+pub type Applied = WriteConfirmation;
 
 #[deprecated(note = "renamed to `Heartbeat`")]
 #[doc(hidden)]

@@ -15,10 +15,10 @@ use sojourn_base::env::Rng;
 use sojourn_model::session::{Origin, Partition, ReplicaId};
 
 use super::topology::pick_by_rendezvous_hash;
-use super::{Core, EventContext, GossipHashes, LocalState, Message, Stall};
+use super::{EventContext, GossipHashes, LocalState, Message, ReplicationCore, StallTracker};
 use crate::vectors::{self, PartitionVectors};
 
-impl Core {
+impl ReplicationCore {
     /// Starts a gossip round with a few random peers. Also continues handing over the partitions that have
     /// moved to other nodes.
     pub(super) fn start_gossip_round(&mut self, context: &mut EventContext<'_>) {
@@ -34,37 +34,41 @@ impl Core {
             .collect();
         for _ in 0..self.config.gossip_fanout.min(candidates.len()) {
             let chosen = candidates.swap_remove(context.rng.random_range(0..candidates.len()));
-            let vectors = vectors::hash(&self.shared_vectors(chosen, context.local_state));
-            let digests = self.digests_hash(chosen, context.local_state);
+            let vectors = vectors::hash(&self.vectors_of_shared_partitions(chosen, context.local_state));
+            let digests = self.hash_of_shared_partition_digests(chosen, context.local_state);
             let differed = self.has_digest_mismatch(chosen);
-            context.send(chosen, Message::Hashes(GossipHashes { vectors, digests, differed }));
+            context.send_message(chosen, Message::Hashes(GossipHashes { vectors, digests, differed }));
         }
         self.advance_handover(context);
     }
 
     /// Sends this node's version vectors to `peer`. When the peer's vectors next arrive, this node may send
     /// the missing entries immediately, instead of first waiting for `gossip_stall_ms`.
-    pub(super) fn start_vector_exchange(
+    pub(super) fn start_version_vector_exchange(
         &mut self,
         peer: ReplicaId,
         reply_wanted: bool,
         context: &mut EventContext<'_>,
     ) {
-        let vectors = self.shared_vectors(peer, context.local_state);
+        let vectors = self.vectors_of_shared_partitions(peer, context.local_state);
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
         link.has_compared_vectors = false;
-        context.send(peer, Message::Vectors { vectors, reply_wanted });
+        context.send_message(peer, Message::Vectors { vectors, reply_wanted });
     }
 
     /// Sends this node's version vectors to every connected peer, and asks each peer to reply with its own.
     pub(super) fn exchange_vectors_with_all_peers(&mut self, context: &mut EventContext<'_>) {
         let peers: Vec<ReplicaId> = self.peers.keys().copied().collect();
         for peer in peers {
-            self.start_vector_exchange(peer, true, context);
+            self.start_version_vector_exchange(peer, true, context);
         }
     }
 
-    pub(super) fn shared_vectors(&self, peer: ReplicaId, local_state: &dyn LocalState) -> PartitionVectors {
+    pub(super) fn vectors_of_shared_partitions(
+        &self,
+        peer: ReplicaId,
+        local_state: &dyn LocalState,
+    ) -> PartitionVectors {
         let shared = self.peers.get(&peer).map_or(&[][..], |peer| &peer.shared_partitions);
         shared.iter().map(|partition| (*partition, local_state.vector(*partition))).collect()
     }
@@ -77,22 +81,22 @@ impl Core {
         peer_hashes: GossipHashes,
         context: &mut EventContext<'_>,
     ) {
-        let vectors = self.shared_vectors(from, context.local_state);
+        let vectors = self.vectors_of_shared_partitions(from, context.local_state);
         let Some(peer) = self.peers.get_mut(&from) else { return };
         if vectors::hash(&vectors) == peer_hashes.vectors || sojourn_model::injected_bug!(GossipTrustsAnyHash)
         {
             // Equal hashes mean equal vectors, so the local vectors also describe what the peer has.
-            peer.confirmed_vectors.clone_from(&vectors);
-            peer.delivered_vectors = vectors;
-            peer.stalls.clear();
+            peer.applied_version_vectors.clone_from(&vectors);
+            peer.delivered_version_vectors = vectors;
+            peer.stall_trackers.clear();
             self.compare_digests(from, peer_hashes, context);
         } else {
-            context.send(from, Message::Vectors { vectors, reply_wanted: true });
+            context.send_message(from, Message::Vectors { vectors, reply_wanted: true });
         }
     }
 
     /// Handles a peer's version vectors: records what the peer has, and schedules the entries that it lacks.
-    pub(super) fn on_vectors(
+    pub(super) fn on_version_vectors(
         &mut self,
         from: ReplicaId,
         peer_vectors: PartitionVectors,
@@ -100,19 +104,19 @@ impl Core {
         context: &mut EventContext<'_>,
     ) {
         if reply_wanted {
-            let mut vectors = self.shared_vectors(from, context.local_state);
-            vectors.extend(self.handover_reply_vectors(from, &peer_vectors, context.local_state));
-            context.send(from, Message::Vectors { vectors, reply_wanted: false });
+            let mut vectors = self.vectors_of_shared_partitions(from, context.local_state);
+            vectors.extend(self.vectors_for_handover_reply(from, &peer_vectors, context.local_state));
+            context.send_message(from, Message::Vectors { vectors, reply_wanted: false });
         }
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
         let is_new_exchange = !std::mem::replace(&mut link.has_compared_vectors, true);
         let is_first = !std::mem::replace(&mut link.has_received_vectors, true);
         if is_first {
-            self.track_initial_vectors(from, &peer_vectors, context);
+            self.add_initial_catch_up_target(from, &peer_vectors, context);
         }
-        self.send_newer_floors(from, &peer_vectors, context);
-        let me = self.topology.me();
+        self.send_missed_origin_retirements(from, &peer_vectors, context);
+        let me = self.topology.local_origin();
         for (partition, vector) in peer_vectors {
             if !self.topology.is_replica_of(from, partition) {
                 continue;
@@ -141,14 +145,14 @@ impl Core {
                 }
             }
             if let Some(peer) = self.peers.get_mut(&from) {
-                peer.confirmed_vectors.insert(partition, vector.clone());
-                peer.delivered_vectors.insert(partition, vector);
+                peer.applied_version_vectors.insert(partition, vector.clone());
+                peer.delivered_version_vectors.insert(partition, vector);
             }
         }
         if is_first {
             self.queue_missed_urgent_entries(from, context);
         }
-        self.flush(from, context);
+        self.send_queued_entries(from, context);
     }
 
     /// Returns whether to send peer `to` its missing entries `seq + 1..=until` now. `key` selects their
@@ -158,73 +162,75 @@ impl Core {
         &mut self,
         to: ReplicaId,
         key: (Partition, Origin),
-        seq: u64,
+        reached_seq: u64,
         until: u64,
         is_new_exchange: bool,
         now: Duration,
     ) -> bool {
-        let send_immediately = is_new_exchange && self.is_designated_sender(to, key);
+        let send_immediately = is_new_exchange && self.is_designated_catch_up_sender(to, key);
         let Some(peer) = self.peers.get_mut(&to) else { return false };
-        if seq >= until {
-            peer.stalls.remove(&key);
+        if reached_seq >= until {
+            peer.stall_trackers.remove(&key);
             return false;
         }
-        let stall = peer.stalls.entry(key).or_insert(Stall { seq, since: now });
-        if stall.seq != seq {
-            *stall = Stall { seq, since: now };
+        let stall =
+            peer.stall_trackers.entry(key).or_insert(StallTracker { reached_seq, stalled_since: now });
+        if stall.reached_seq != reached_seq {
+            *stall = StallTracker { reached_seq, stalled_since: now };
         }
-        let stalled = now.saturating_sub(stall.since) >= Duration::from_millis(self.config.gossip_stall_ms);
+        let stalled =
+            now.saturating_sub(stall.stalled_since) >= Duration::from_millis(self.config.gossip_stall_ms);
         if stalled {
             // Restart the timer, so that a stalled peer triggers at most one resend per interval.
-            stall.since = now;
+            stall.stalled_since = now;
         }
         send_immediately || stalled
     }
 
     /// Returns whether this node is responsible for immediately sending peer `to` the entries that it lacks
     /// from `origin`. Other nodes send them only after the peer has stopped making progress.
-    fn is_designated_sender(&self, to: ReplicaId, (partition, origin): (Partition, Origin)) -> bool {
+    fn is_designated_catch_up_sender(&self, to: ReplicaId, (partition, origin): (Partition, Origin)) -> bool {
         let local_region = self.topology.region();
         let peer_region = self.topology.region_of(to);
         let Some(peer_region) = peer_region.filter(|peer_region| *peer_region != local_region) else {
-            return self.is_sender_for_neighbor(to, partition, origin);
+            return self.should_send_to_neighbor(to, partition, origin);
         };
-        let regions = self.topology.replicas(partition);
+        let regions = self.topology.write_replicas(partition);
         // One copy per region is enough: send only to the relay, and only if no other replica there is
         // already catching up.
         let is_relay = regions.and_then(|regions| regions.get(peer_region)).is_some_and(|replicas| {
             self.choose_relay(partition, origin.replica, replicas) == Some(to)
                 && !replicas
                     .iter()
-                    .any(|other| *other != to && self.is_catching_up(*other, (partition, origin)))
+                    .any(|other| *other != to && self.is_peer_catching_up(*other, (partition, origin)))
         });
-        is_relay && self.is_cross_region_sender(partition, origin)
+        is_relay && self.should_send_to_other_regions(partition, origin)
     }
 
     /// Returns whether this node should send the entries written by `origin` to `to`, a node in the same
     /// region. The writer sends them if it can. Otherwise, another replica in the region is chosen by hash.
-    fn is_sender_for_neighbor(&self, to: ReplicaId, partition: Partition, origin: Origin) -> bool {
-        let me = self.topology.me().replica;
-        if origin.replica == me || !self.topology.serves(me, partition) {
+    fn should_send_to_neighbor(&self, to: ReplicaId, partition: Partition, origin: Origin) -> bool {
+        let me = self.topology.local_origin().replica;
+        if origin.replica == me || !self.topology.serves_reads(me, partition) {
             return true;
         }
         let can_send = |replica: &ReplicaId| {
-            *replica != to && self.is_connected(*replica) && self.topology.serves(*replica, partition)
+            *replica != to && self.is_connected(*replica) && self.topology.serves_reads(*replica, partition)
         };
         let others = || self.topology.neighbor_replicas(partition).filter(can_send);
         others().all(|other| other != origin.replica)
             && pick_by_rendezvous_hash(partition, origin.replica, others().chain([me])) == Some(me)
     }
 
-    fn is_catching_up(&self, peer: ReplicaId, key: (Partition, Origin)) -> bool {
+    fn is_peer_catching_up(&self, peer: ReplicaId, key: (Partition, Origin)) -> bool {
         let link = self.peers.get(&peer).and_then(|peer| peer.link.as_ref());
         link.is_some_and(|link| link.catch_up_ranges.contains_key(&key))
     }
 
     /// Returns whether this node should send the entries written by `origin` to other regions. Normally, the
     /// writer sends them. While the writer is unreachable, one replica in its region takes over.
-    fn is_cross_region_sender(&self, partition: Partition, origin: Origin) -> bool {
-        let me = self.topology.me().replica;
+    fn should_send_to_other_regions(&self, partition: Partition, origin: Origin) -> bool {
+        let me = self.topology.local_origin().replica;
         if origin.replica == me {
             return true;
         }

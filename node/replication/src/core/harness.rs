@@ -79,7 +79,7 @@ pub(super) struct FakeEngine {
     /// A partition in which transfers fail to deliver unlogged changes.
     pub(super) unrepairable_partition: Option<Partition>,
     pub(super) deferred_origins: BTreeSet<Origin>,
-    retired_floors: PartitionFloors,
+    retired_floors: RetiredOriginsByPartition,
 }
 
 impl FakeEngine {
@@ -95,23 +95,23 @@ impl FakeEngine {
     fn read_page(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage {
         let mut page = LogPage::default();
         let mut bytes = 0;
-        for &LogRange { partition, origin, after, until } in ranges {
+        for &LogRange { partition, origin, after_seq, last_seq } in ranges {
             let key = (partition, origin);
-            if self.truncated_through.get(&key).is_some_and(|first| after < *first) {
-                page.truncated.push(partition);
+            if self.truncated_through.get(&key).is_some_and(|first| after_seq < *first) {
+                page.truncated_partitions.push(partition);
                 continue;
             }
             for (seq, entry) in
-                self.entries.get(&key).into_iter().flat_map(|all| all.range(after + 1..=until))
+                self.entries.get(&key).into_iter().flat_map(|all| all.range(after_seq + 1..=last_seq))
             {
                 bytes += link::entry_size_bytes(entry);
                 if bytes > bytes_max {
                     return LogPage { is_full: true, ..page };
                 }
-                page.read_up_to.insert(key, *seq);
+                page.last_seq_read.insert(key, *seq);
                 page.entries.push(LogEntry::clone(entry));
             }
-            page.read_up_to.insert(key, until);
+            page.last_seq_read.insert(key, last_seq);
         }
         page
     }
@@ -143,7 +143,7 @@ impl FakeEngine {
         self.entries.retain(|(other, origin), _| *other != partition || !retired.contains(*origin));
         let base = &mut self.base_vectors.entry(partition).or_default().dots;
         base.retain(|origin, _| !retired.contains(*origin));
-        base.extend((!retired.is_empty()).then(|| (Origin::RETIRED, retired.total_entries())));
+        base.extend((!retired.is_empty()).then(|| (Origin::RETIRED, retired.total_log_entries())));
     }
 
     pub(super) fn truncate_log(&mut self) {
@@ -205,7 +205,7 @@ impl LocalState for FakeEngine {
         self.deferred_origins.clone()
     }
 
-    fn synced_block(&self) -> u64 {
+    fn first_unsynced_block(&self) -> u64 {
         0
     }
 
@@ -226,7 +226,7 @@ enum Frame {
 }
 
 pub(super) struct TestNode {
-    pub(super) core: Core,
+    pub(super) core: ReplicationCore,
     pub(super) engine: FakeEngine,
     rng: StdRng,
     pending_events: VecDeque<Event>,
@@ -265,7 +265,12 @@ impl TestCluster {
     pub(super) fn new(seed: u64, regions: &[u16], config: &ReplicationConfig) -> Self {
         let count: u16 = regions.iter().sum();
         let node = |id: u16| TestNode {
-            core: Core::new(config.clone(), topology(id, regions), CLOCK_BOUNDS, clock_at(Duration::ZERO)),
+            core: ReplicationCore::new(
+                config.clone(),
+                topology(id, regions),
+                CLOCK_BOUNDS,
+                clock_at(Duration::ZERO),
+            ),
             engine: FakeEngine::default(),
             rng: StdRng::seed_from_u64(seed ^ u64::from(id)),
             pending_events: VecDeque::new(),
@@ -328,7 +333,7 @@ impl TestCluster {
     }
 
     fn origin(&self, node_id: u16) -> Origin {
-        self.nodes[&node_id].core.topology.me()
+        self.nodes[&node_id].core.topology.local_origin()
     }
 
     /// Restarts a node with the next incarnation, and closes all of its links.
@@ -339,7 +344,8 @@ impl TestCluster {
         let me = Origin { incarnation: self.origin(node_id).incarnation + 1, ..origin(node_id) };
         let node = self.nodes.get_mut(&node_id).unwrap();
         let topology = Topology::for_test(me, node_regions(&self.region_sizes), node.core.topology.layout());
-        node.core = Core::new(node.core.config.clone(), topology, CLOCK_BOUNDS, clock_at(self.now));
+        node.core =
+            ReplicationCore::new(node.core.config.clone(), topology, CLOCK_BOUNDS, clock_at(self.now));
         node.write_counts.clear();
     }
 
@@ -372,7 +378,7 @@ impl TestCluster {
         let seq = node.write_counts.entry(Partition(partition)).or_default();
         *seq += 1;
         let entry = LogEntry {
-            origin: node.core.topology.me(),
+            origin: node.core.topology.local_origin(),
             seq: *seq,
             key: key_in_partition(partition),
             ack: false,
@@ -392,7 +398,7 @@ impl TestCluster {
 
     pub(super) fn handle_event(&mut self, node_id: u16, event: Event) {
         let node = self.nodes.get_mut(&node_id).unwrap();
-        let mut effects = node.core.handle(event, clock_at(self.now), &node.engine, &mut node.rng);
+        let mut effects = node.core.handle_event(event, clock_at(self.now), &node.engine, &mut node.rng);
         // Run `Close` effects last, because the core may use a link until it is notified that the link has
         // closed.
         effects.sort_by_key(|effect| matches!(effect, Effect::Close { .. }));
@@ -412,9 +418,9 @@ impl TestCluster {
                 self.send(node_id, to.0, Frame::Entries(entries, relay));
             }
             Effect::Send { to, message } => self.send(node_id, to.0, Frame::Message(message)),
-            Effect::ReadLog { peer, link, ranges, bytes_max } => {
+            Effect::ReadLog { peer, link, missing_ranges, bytes_max } => {
                 let node = self.nodes.get_mut(&node_id).unwrap();
-                let page = node.engine.read_page(&ranges, bytes_max);
+                let page = node.engine.read_page(&missing_ranges, bytes_max);
                 node.pending_events.push_back(Event::LogRead { peer, link, page });
             }
             Effect::SetServingDeadline { .. } => {}
@@ -423,7 +429,7 @@ impl TestCluster {
                 floors.iter().for_each(|(partition, floors)| log.retire_origins(*partition, floors));
             }
             Effect::CheckDiskRollback(_) => {}
-            Effect::Throttle { until } => self.nodes.get_mut(&node_id).unwrap().throttled_until = until,
+            Effect::ThrottleWrites { until } => self.nodes.get_mut(&node_id).unwrap().throttled_until = until,
             Effect::StartTransfer { from, partition } => {
                 let floors = self.nodes[&from.0].engine.retired_origins(partition);
                 let source_vector = self.nodes[&from.0].engine.vector(partition);
@@ -544,8 +550,9 @@ impl TestCluster {
 
     pub(super) fn advance_clock(&mut self, time: Duration) {
         self.now += time;
-        let is_due =
-            |id: u16, node: &TestNode| node.core.wake_at() <= self.now && !self.paused_nodes.contains(&id);
+        let is_due = |id: u16, node: &TestNode| {
+            node.core.next_tick_at() <= self.now && !self.paused_nodes.contains(&id)
+        };
         let due: Vec<u16> =
             self.nodes.iter().filter(|(id, node)| is_due(**id, node)).map(|(id, _)| *id).collect();
         for id in due {
@@ -640,7 +647,7 @@ impl LocalState for FixedVectorEngine {
         Default::default()
     }
 
-    fn synced_block(&self) -> u64 {
+    fn first_unsynced_block(&self) -> u64 {
         0
     }
 

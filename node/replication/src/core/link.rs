@@ -25,7 +25,7 @@ pub(super) fn entry_size_bytes(entry: &LogEntry) -> usize {
 #[derive(Clone)]
 pub(super) struct OutboundEntry {
     pub(super) entry: Arc<LogEntry>,
-    pub(super) should_relay: bool,
+    pub(super) peer_should_relay: bool,
     pub(super) queued_at: Duration,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct CatchUpRange {
     pub(super) after_seq: u64,
     /// The last sequence number in the range.
     pub(super) until_seq: u64,
-    pub(super) should_relay: bool,
+    pub(super) peer_should_relay: bool,
     /// The monotonic time at which this node first noticed that the peer lacks an entry in this range.
     pub(super) missing_since: Duration,
 }
@@ -53,12 +53,12 @@ pub(super) struct CatchUpRange {
 #[derive(Default)]
 pub(super) struct SendQueue {
     entries: VecDeque<OutboundEntry>,
-    bytes: usize,
+    size_bytes: usize,
 }
 
 impl SendQueue {
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) fn size_bytes(&self) -> usize {
+        self.size_bytes
     }
 
     pub(super) fn len(&self) -> usize {
@@ -70,13 +70,13 @@ impl SendQueue {
     }
 
     fn push(&mut self, outbound: OutboundEntry) {
-        self.bytes += entry_size_bytes(&outbound.entry);
+        self.size_bytes += entry_size_bytes(&outbound.entry);
         self.entries.push_back(outbound);
     }
 
     /// Appends the entry, or drops it if the queue would exceed `bytes_max`.
     pub(super) fn push_if_fits(&mut self, outbound: OutboundEntry, bytes_max: usize) {
-        if self.bytes + entry_size_bytes(&outbound.entry) <= bytes_max {
+        if self.size_bytes + entry_size_bytes(&outbound.entry) <= bytes_max {
             self.push(outbound);
         }
     }
@@ -97,7 +97,7 @@ impl SendQueue {
             let fits = match batch.first() {
                 None => may_exceed || with_next <= bytes_max,
                 Some(first) => {
-                    first.should_relay == next.should_relay
+                    first.peer_should_relay == next.peer_should_relay
                         && with_next <= bytes_max.min(config.batch_bytes_max)
                         && batch.len() < config.batch_entries_max
                 }
@@ -108,7 +108,7 @@ impl SendQueue {
             bytes = with_next;
             batch.extend(self.entries.pop_front());
         }
-        self.bytes -= bytes;
+        self.size_bytes -= bytes;
         batch
     }
 }
@@ -120,22 +120,22 @@ pub(super) struct Link {
     /// Copies of urgent entries, such as revocations. They are sent before `send_queue` and before entries
     /// from the log, so that a backlog does not delay them.
     pub(super) urgent_queue: SendQueue,
-    pub(super) in_flight: VecDeque<OutboundEntry>,
+    pub(super) in_flight_entries: VecDeque<OutboundEntry>,
     pub(super) in_flight_bytes: usize,
     /// The number of entries that the peer has acknowledged since the link was opened.
-    pub(super) entries_acked: u64,
+    pub(super) acked_entry_count: u64,
     pub(super) last_ack_at: Duration,
     /// The number of entries received from the peer since the link was opened.
-    pub(super) entries_received: u64,
+    pub(super) received_entry_count: u64,
     /// The monotonic time at which the send buffer overflowed, or `None` if the peer is keeping up. While it
     /// is set, new entries are not queued, and are later sent from the log instead.
-    pub(super) lagging_since: Option<Duration>,
+    pub(super) buffer_overflowed_at: Option<Duration>,
     pub(super) catch_up_ranges: BTreeMap<(Partition, Origin), CatchUpRange>,
     /// The send buffer space that is reserved for the result of an in-flight log read, in bytes. `None` if no
     /// read is in flight.
-    pub(super) reserved_read_bytes: Option<usize>,
+    pub(super) bytes_reserved_for_log_read: Option<usize>,
     /// The highest sequence numbers that this node has reported with its heartbeats on this link.
-    pub(super) reported_vectors: PartitionVectors,
+    pub(super) vectors_reported_to_peer: PartitionVectors,
     /// Whether this node has compared the peer's version vectors with its own since it last started an
     /// exchange of vectors.
     pub(super) has_compared_vectors: bool,
@@ -145,7 +145,7 @@ pub(super) struct Link {
     /// connection.
     pub(super) is_dialable: bool,
     pub(super) last_message_at: Duration,
-    pub(super) round_trip: Option<Duration>,
+    pub(super) round_trip_time: Option<Duration>,
     /// The `sent_at_us` of the peer's last heartbeat, and the local monotonic time at which that heartbeat
     /// arrived. `None` before the first heartbeat.
     heartbeat_to_echo: Option<(u64, Duration)>,
@@ -157,30 +157,30 @@ impl Link {
             id,
             send_queue: SendQueue::default(),
             urgent_queue: SendQueue::default(),
-            in_flight: VecDeque::new(),
+            in_flight_entries: VecDeque::new(),
             in_flight_bytes: 0,
-            entries_acked: 0,
+            acked_entry_count: 0,
             last_ack_at: now,
-            entries_received: 0,
-            lagging_since: None,
+            received_entry_count: 0,
+            buffer_overflowed_at: None,
             catch_up_ranges: BTreeMap::new(),
-            reserved_read_bytes: None,
-            reported_vectors: PartitionVectors::new(),
+            bytes_reserved_for_log_read: None,
+            vectors_reported_to_peer: PartitionVectors::new(),
             has_compared_vectors: false,
             has_received_vectors: false,
             is_dialable: true,
             last_message_at: now,
-            round_trip: None,
+            round_trip_time: None,
             heartbeat_to_echo: None,
         }
     }
 
     /// Returns the total number of bytes that count against the link's buffer limit.
     pub(super) fn buffered_bytes(&self) -> usize {
-        self.send_queue.bytes
-            + self.urgent_queue.bytes
+        self.send_queue.size_bytes
+            + self.urgent_queue.size_bytes
             + self.in_flight_bytes
-            + self.reserved_read_bytes.unwrap_or(0)
+            + self.bytes_reserved_for_log_read.unwrap_or(0)
     }
 
     /// Queues an entry for sending. If the buffer is full, records only the entry's sequence number, so that
@@ -198,12 +198,12 @@ impl Link {
         let has_room = self.buffered_bytes() + entry_size_bytes(&outbound.entry) <= bytes_max
             || sojourn_model::injected_bug!(BufferHasNoBound);
         if !has_room {
-            self.lagging_since.get_or_insert(outbound.queued_at);
+            self.buffer_overflowed_at.get_or_insert(outbound.queued_at);
         }
-        if self.lagging_since.is_some()
+        if self.buffer_overflowed_at.is_some()
             || in_order && self.catch_up_ranges.contains_key(&(partition, outbound.entry.origin))
         {
-            self.add_to_catch_up(partition, &outbound);
+            self.add_to_catch_up_ranges(partition, &outbound);
             return DeliveryPath::CatchUpFromLog;
         }
         self.send_queue.push(outbound);
@@ -211,18 +211,18 @@ impl Link {
     }
 
     /// Adds an entry's sequence number to the ranges that must be read from the log and sent to the peer.
-    fn add_to_catch_up(&mut self, partition: Partition, outbound: &OutboundEntry) {
+    fn add_to_catch_up_ranges(&mut self, partition: Partition, outbound: &OutboundEntry) {
         let seq = outbound.entry.seq;
-        let should_relay = outbound.should_relay;
+        let peer_should_relay = outbound.peer_should_relay;
         let range = self.catch_up_ranges.entry((partition, outbound.entry.origin)).or_insert(CatchUpRange {
             after_seq: seq.saturating_sub(1),
             until_seq: seq,
-            should_relay,
+            peer_should_relay,
             missing_since: outbound.queued_at,
         });
         range.after_seq = range.after_seq.min(seq.saturating_sub(1));
         range.until_seq = range.until_seq.max(seq);
-        range.should_relay |= should_relay;
+        range.peer_should_relay |= peer_should_relay;
     }
 
     /// Removes the next batch that may be sent, and marks it as in flight. Returns its entries, and whether
@@ -237,7 +237,7 @@ impl Link {
             // never be sent.
             self.send_queue.take_batch(window_bytes_free, self.in_flight_bytes == 0, config)
         };
-        let relay = batch.first()?.should_relay;
+        let relay = batch.first()?.peer_should_relay;
         let entries = batch.iter().map(|outbound| outbound.entry.clone()).collect();
         batch.into_iter().for_each(|outbound| self.mark_in_flight(outbound));
         Some((entries, relay))
@@ -245,19 +245,20 @@ impl Link {
 
     pub(super) fn mark_in_flight(&mut self, outbound: OutboundEntry) {
         self.in_flight_bytes += entry_size_bytes(&outbound.entry);
-        self.in_flight.push_back(outbound);
+        self.in_flight_entries.push_back(outbound);
     }
 
     /// Applies the peer's acknowledgment of the first `entries` entries sent on this link, and returns the
     /// newly acknowledged ones. Returns `None` if that count has decreased or exceeds the number of entries
     /// sent.
     pub(super) fn apply_ack(&mut self, entries: u64, now: Duration) -> Option<Vec<OutboundEntry>> {
-        let newly_acked = entries.checked_sub(self.entries_acked)?;
-        let newly_acked =
-            usize::try_from(newly_acked).ok().filter(|newly_acked| *newly_acked <= self.in_flight.len())?;
-        self.entries_acked = entries;
+        let newly_acked = entries.checked_sub(self.acked_entry_count)?;
+        let newly_acked = usize::try_from(newly_acked)
+            .ok()
+            .filter(|newly_acked| *newly_acked <= self.in_flight_entries.len())?;
+        self.acked_entry_count = entries;
         self.last_ack_at = now;
-        let acked: Vec<OutboundEntry> = self.in_flight.drain(..newly_acked).collect();
+        let acked: Vec<OutboundEntry> = self.in_flight_entries.drain(..newly_acked).collect();
         self.in_flight_bytes -= acked.iter().map(|outbound| entry_size_bytes(&outbound.entry)).sum::<usize>();
         Some(acked)
     }
@@ -269,26 +270,27 @@ impl Link {
         let (echo_us, echo_delay) =
             self.heartbeat_to_echo.map_or((0, Duration::ZERO), |(sent_us, at)| (sent_us, echo_delay(at)));
         Heartbeat {
-            sent_us: micros(now.monotonic),
+            sent_us: duration_to_micros(now.monotonic),
             echo_us,
-            held_us: micros(echo_delay),
+            held_us: duration_to_micros(echo_delay),
             wall_ms: now.wall_ms,
-            synced_block: engine.synced_block(),
+            first_unsynced_block: engine.first_unsynced_block(),
         }
     }
 
     /// Records a received heartbeat, and returns the measured round-trip time. Returns `None` if the peer has
     /// not yet received a heartbeat from this node, because the measurement needs one.
-    pub(super) fn record_heartbeat(&mut self, beat: Heartbeat, now: Duration) -> Option<Duration> {
-        self.heartbeat_to_echo = Some((beat.sent_us, now));
-        if beat.echo_us == 0 {
+    pub(super) fn record_heartbeat(&mut self, heartbeat: Heartbeat, now: Duration) -> Option<Duration> {
+        self.heartbeat_to_echo = Some((heartbeat.sent_us, now));
+        if heartbeat.echo_us == 0 {
             return None;
         }
         // Subtract the time that the peer waited before echoing. Both terms are durations on a single clock,
         // so skew does not matter.
-        let round_trip_us = micros(now).saturating_sub(beat.echo_us).saturating_sub(beat.held_us);
-        self.round_trip = Some(Duration::from_micros(round_trip_us));
-        self.round_trip
+        let round_trip_us =
+            duration_to_micros(now).saturating_sub(heartbeat.echo_us).saturating_sub(heartbeat.held_us);
+        self.round_trip_time = Some(Duration::from_micros(round_trip_us));
+        self.round_trip_time
     }
 
     /// Returns whether no heartbeat has arrived on this link yet.
@@ -299,10 +301,10 @@ impl Link {
     /// Consumes the link and returns its in-flight and queued entries, so that they can be sent through
     /// another peer.
     pub(super) fn into_unacked_entries(self) -> impl Iterator<Item = OutboundEntry> {
-        self.in_flight.into_iter().chain(self.send_queue.entries)
+        self.in_flight_entries.into_iter().chain(self.send_queue.entries)
     }
 }
 
-fn micros(time: Duration) -> u64 {
+fn duration_to_micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }

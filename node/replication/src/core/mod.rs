@@ -56,12 +56,12 @@ pub use clock::ClockBounds;
 pub use connectivity::RegionConnectivity;
 pub(crate) use digests::PartitionDigests;
 pub use event::{
-    CloseReason, Confirmation, Effect, Event, GossipHashes, Heartbeat, Message, RecordComparison,
+    CloseReason, Effect, Event, GossipHashes, Heartbeat, Message, RecordComparison, WriteConfirmation,
 };
-pub use handover::Handover;
+pub use handover::HandoverProgress;
 pub use lease::{LEASE_DURATION, LeaseGrant, LeaseRequest, LeaseState, NEIGHBOR_TIMEOUT, WriteAckStatus};
 pub use peer_status::PeerState;
-pub use retire::PartitionFloors;
+pub use retire::RetiredOriginsByPartition;
 pub use topology::Topology;
 
 // Former names of the items above.
@@ -72,6 +72,11 @@ pub use {
     self::event::{Applied, Beat, Contained, Hashes},
 };
 
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::handover::Handover;
+
 use sojourn_base::env::{Now, StdRng};
 use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins, VersionVector};
 use sojourn_storage::engine::{ClockVerdict, DiskWatermark, Gap};
@@ -79,14 +84,14 @@ use sojourn_storage::engine::{ClockVerdict, DiskWatermark, Gap};
 use self::clock::ClockMonitor;
 use self::confirm::RecentConfirmations;
 use self::digests::{DigestMismatch, RepairState};
-use self::gaps::OpenGap;
-use self::lease::Leases;
+use self::gaps::UnfilledGap;
+use self::lease::LeaseTracker;
 use self::link::Link;
 use self::priority::RecentUrgentEntries;
 use self::readiness::Readiness;
-use self::retire::RetirementRound;
+use self::retire::OriginRetirementRound;
 use self::staleness::PeerFreshness;
-use self::sync::LayoutSync;
+use self::sync::RebalancingSyncProgress;
 use super::config::ReplicationConfig;
 use super::vectors::PartitionVectors;
 
@@ -129,37 +134,37 @@ pub trait LocalState {
 
     /// Returns the number of the first log block that is not yet synced to disk. All earlier blocks survive a
     /// power loss.
-    fn synced_block(&self) -> u64;
+    fn first_unsynced_block(&self) -> u64;
 
     /// Returns whether this node stores any data of the partition.
     fn is_kept(&self, partition: Partition) -> bool;
 }
 
 /// The replication state machine of one node.
-pub struct Core {
+pub struct ReplicationCore {
     config: ReplicationConfig,
     topology: Topology,
     peers: BTreeMap<ReplicaId, Peer>,
     /// The partitions that this node is currently copying from a peer, each with the ID of that peer.
-    active_transfers: BTreeMap<Partition, ReplicaId>,
+    active_transfer_sources: BTreeMap<Partition, ReplicaId>,
     /// The partitions to copy from a peer once fewer than `transfers_max` transfers are running, each with
     /// the ID of that peer.
-    queued_transfers: BTreeMap<Partition, ReplicaId>,
+    queued_transfer_sources: BTreeMap<Partition, ReplicaId>,
     /// The progress of copying the partitions that rebalancing assigns to this node. `None` if there are no
     /// such partitions.
-    layout_sync: Option<LayoutSync>,
+    rebalancing_sync: Option<RebalancingSyncProgress>,
     /// The ranges of log entries that this node still lacks, although later entries have arrived.
-    open_gaps: BTreeMap<Gap, OpenGap>,
+    unfilled_log_gaps: BTreeMap<Gap, UnfilledGap>,
     /// The partitions whose record hashes differ from a peer's although both nodes have received the same
     /// writes, keyed by peer and partition.
     digest_mismatches: BTreeMap<(ReplicaId, Partition), DigestMismatch>,
     /// The repair state of each partition that was copied from a peer because the two nodes' record hashes
     /// differed.
-    repairs: BTreeMap<Partition, RepairState>,
+    digest_repairs: BTreeMap<Partition, RepairState>,
     /// The partitions that have moved to other nodes, and whose replicas have all confirmed having this
     /// node's log entries. The value is the monotonic time since which that has been true without
     /// interruption.
-    handed_over_since: BTreeMap<Partition, Duration>,
+    handover_confirmed_since: BTreeMap<Partition, Duration>,
     /// Whether this node is currently checking that another replica has all records of the partitions that it
     /// is about to delete.
     is_comparing_records: bool,
@@ -170,45 +175,45 @@ pub struct Core {
     has_reached_region_majority: bool,
     /// The monotonic time at which a starting node stops waiting to connect to a majority of the nodes in its
     /// region.
-    region_majority_deadline: Duration,
-    leases: Leases,
+    region_majority_wait_deadline: Duration,
+    leases: LeaseTracker,
     readiness: Readiness,
-    retirement: RetirementRound,
+    origin_retirement_round: OriginRetirementRound,
     recent_urgent_entries: RecentUrgentEntries,
-    /// The monotonic time until which local writes are blocked, as last emitted in [`Effect::Throttle`].
-    throttled_until: Duration,
+    /// The monotonic time until which local writes are blocked, as last emitted in [`Effect::ThrottleWrites`].
+    writes_throttled_until: Duration,
 }
 
 /// This node's replication state for one peer, which persists across reconnects.
 struct Peer {
     link: Option<Link>,
     /// The replica ID and incarnation (restart number) that the peer reported on its most recent link.
-    origin: Option<Origin>,
+    last_known_origin: Option<Origin>,
     /// Whether the peer's release supports the recovery features: removing past runs of nodes from version
     /// vectors, and transferring only the records that differ.
-    supports_recovery: bool,
+    supports_retirement_and_reconciliation: bool,
     /// The first log block that the peer has not yet synced to disk, according to its latest heartbeat. Reset
     /// when the peer restarts.
-    synced_block: u64,
+    first_unsynced_block: u64,
     /// The high-water mark that the peer's disk had reached before the peer's last restart. The peer uses it
     /// to detect a restore from an old snapshot.
-    previous_disk_mark: DiskWatermark,
+    disk_watermark_before_restart: DiskWatermark,
     /// The monotonic time of the last message on the peer's previous link. Links that closed before the peer
     /// sent its version vectors do not count.
-    previous_link_last_message_at: Duration,
+    last_contact_before_disconnect_at: Duration,
     /// The partitions that both this node and the peer replicate.
     shared_partitions: Vec<Partition>,
     /// The log entries that need not be sent to the peer again, because it has acknowledged them or included
     /// them in its version vectors.
-    delivered_vectors: PartitionVectors,
+    delivered_version_vectors: PartitionVectors,
     /// The log entries that the peer has applied, according to its own version vectors. Acknowledged entries
     /// do not count, because the peer also acknowledges entries that it holds back or rejects.
-    confirmed_vectors: PartitionVectors,
+    applied_version_vectors: PartitionVectors,
     /// Tracks the last time at which this node had all of the peer's log entries.
     freshness: PeerFreshness,
     /// How far the peer has progressed, and since when, for each partition and origin (writing node) in which
     /// it was behind at the last comparison of version vectors.
-    stalls: BTreeMap<(Partition, Origin), Stall>,
+    stall_trackers: BTreeMap<(Partition, Origin), StallTracker>,
     /// The most recent confirmations that this node has synced the peer's writes to disk, kept for resending
     /// after a reconnect.
     recent_confirmations: RecentConfirmations,
@@ -216,69 +221,73 @@ struct Peer {
 }
 
 /// Measures how long a lagging peer has been stuck at the same sequence number of one origin (writing node).
-struct Stall {
-    seq: u64,
-    since: Duration,
+struct StallTracker {
+    reached_seq: u64,
+    stalled_since: Duration,
 }
 
-/// The inputs and the collected effects of one call to [`Core::handle`].
+/// The inputs and the collected effects of one call to [`ReplicationCore::handle_event`].
 struct EventContext<'a> {
     now: Duration,
-    wall_ms: u64,
+    wall_clock_ms: u64,
     local_state: &'a dyn LocalState,
     rng: &'a mut StdRng,
     effects: Vec<Effect>,
 }
 
 impl EventContext<'_> {
-    fn send(&mut self, to: ReplicaId, message: Message) {
+    fn send_message(&mut self, to: ReplicaId, message: Message) {
         self.effects.push(Effect::Send { to, message });
     }
 
     fn clock_reading(&self) -> Now {
-        Now { monotonic: self.now, wall_ms: self.wall_ms }
+        Now { monotonic: self.now, wall_ms: self.wall_clock_ms }
     }
 }
 
-impl Core {
+impl ReplicationCore {
     /// Creates the state of a node that has just started and has no links yet.
     #[must_use]
     pub fn new(config: ReplicationConfig, topology: Topology, clock_bounds: ClockBounds, now: Now) -> Self {
         let started_at = now.monotonic;
         let next_gossip_at = started_at + Duration::from_millis(config.gossip_interval_ms);
         let next_heartbeat_at = started_at + Duration::from_millis(config.heartbeat_ms);
-        let region_majority_deadline = started_at + startup_connect_timeout(&config);
-        let clock_monitor =
-            ClockMonitor::new(clock_bounds, link_silence_max(&config), region_majority_deadline, now);
+        let region_majority_wait_deadline = started_at + startup_connect_timeout(&config);
+        let clock_monitor = ClockMonitor::new(
+            clock_bounds,
+            link_silence_timeout(&config),
+            region_majority_wait_deadline,
+            now,
+        );
         let readiness = Readiness::new(&config, started_at);
         let mut core = Self {
             config,
             topology,
             peers: BTreeMap::new(),
-            active_transfers: BTreeMap::new(),
-            queued_transfers: BTreeMap::new(),
-            layout_sync: None,
-            open_gaps: BTreeMap::new(),
+            active_transfer_sources: BTreeMap::new(),
+            queued_transfer_sources: BTreeMap::new(),
+            rebalancing_sync: None,
+            unfilled_log_gaps: BTreeMap::new(),
             digest_mismatches: BTreeMap::new(),
-            repairs: BTreeMap::new(),
-            handed_over_since: BTreeMap::new(),
+            digest_repairs: BTreeMap::new(),
+            handover_confirmed_since: BTreeMap::new(),
             is_comparing_records: false,
             next_gossip_at,
             next_heartbeat_at,
             clock_monitor,
             has_reached_region_majority: false,
-            region_majority_deadline,
-            leases: Leases::new(started_at),
+            region_majority_wait_deadline,
+            leases: LeaseTracker::new(started_at),
             readiness,
-            retirement: RetirementRound::new(started_at),
+            origin_retirement_round: OriginRetirementRound::new(started_at),
             recent_urgent_entries: RecentUrgentEntries::default(),
-            throttled_until: Duration::ZERO,
+            writes_throttled_until: Duration::ZERO,
         };
-        core.update_peers(started_at);
-        core.update_neighbors(false, started_at);
-        core.plan_sync();
+        core.update_shared_partitions(started_at);
+        core.update_lease_neighbors(false, started_at);
+        core.plan_rebalancing_sync();
         core.finish_recovery_if_ready(started_at);
-        core.clock_monitor.evaluate(now, core.peers.is_empty());
+        core.clock_monitor.evaluate_local_clock(now, core.peers.is_empty());
         core
     }
 
@@ -292,8 +301,8 @@ impl Core {
     /// Returns the monotonic time at which the core's next timer expires. The caller must then deliver
     /// [`Event::Tick`].
     #[must_use]
-    pub fn wake_at(&self) -> Duration {
-        self.next_gossip_at.min(self.next_heartbeat_at).min(self.leases.wake_at())
+    pub fn next_tick_at(&self) -> Duration {
+        self.next_gossip_at.min(self.next_heartbeat_at).min(self.leases.next_renewal_time())
     }
 
     /// Returns this node's view of the membership and layout.
@@ -302,60 +311,75 @@ impl Core {
     }
 
     /// Processes one event and returns the resulting effects, which the caller must execute in order.
-    pub fn handle(
+    pub fn handle_event(
         &mut self,
         event: Event,
         now: Now,
         local_state: &dyn LocalState,
         rng: &mut StdRng,
     ) -> Vec<Effect> {
-        let Now { monotonic, wall_ms } = now;
-        let mut context = EventContext { now: monotonic, wall_ms, local_state, rng, effects: Vec::new() };
+        let Now { monotonic, wall_ms: wall_clock_ms } = now;
+        let mut context =
+            EventContext { now: monotonic, wall_clock_ms, local_state, rng, effects: Vec::new() };
         // Check for a pause first, so that a message that was queued during the pause is not taken as
         // current.
         self.recover_if_paused(&mut context);
         match event {
             Event::Topology(topology) => self.change_topology(topology, &mut context),
-            Event::Connected { peer, link } => self.on_connected(peer, link, &mut context),
-            Event::Disconnected { peer, link } => self.on_disconnected(peer, link, &mut context),
+            Event::Connected { peer, link: link_id } => self.on_connected(peer, link_id, &mut context),
+            Event::Disconnected { peer, link: link_id } => self.on_disconnected(peer, link_id, &mut context),
             Event::Committed(entries) => self.push_local_writes(entries, &mut context),
             Event::CommitsSkipped => self.exchange_vectors_with_all_peers(&mut context),
-            Event::EntriesApplied { from, link, taken, pass_on } => {
-                self.acknowledge_batch(from, link, taken, &mut context);
+            Event::EntriesApplied { from, link: link_id, taken, pass_on } => {
+                self.acknowledge_batch(from, link_id, taken, &mut context);
                 self.relay_to_neighbors(from, pass_on, &mut context);
                 self.activate_pending_grants(&mut context);
             }
-            Event::EntriesSynced(dots) => self.confirm_to_origins(dots, &mut context),
-            Event::Received { from, link, message } => self.on_message(from, link, message, &mut context),
-            Event::LogRead { peer, link, page } => self.on_log_page(peer, link, page, &mut context),
+            Event::EntriesSynced(dots) => self.send_write_confirmations(dots, &mut context),
+            Event::Received { from, link: link_id, message } => {
+                self.on_message(from, link_id, message, &mut context)
+            }
+            Event::LogRead { peer, link: link_id, page } => {
+                self.on_log_page_read(peer, link_id, page, &mut context)
+            }
             Event::TransferEnded { partition, brought } => {
                 self.on_transfer_ended(partition, brought, &mut context);
             }
             Event::RecordsCompared(compared) => self.on_records_compared(compared, &mut context),
-            Event::PeerCapabilities { peer, lacks_lease_support, supports_recovery } => {
+            Event::PeerCapabilitiesReported {
+                peer,
+                lacks_lease_support,
+                supports_retirement_and_reconciliation,
+            } => {
                 self.set_lacks_lease_support(peer, lacks_lease_support);
-                self.peers.entry(peer).and_modify(|peer| peer.supports_recovery = supports_recovery);
+                self.peers.entry(peer).and_modify(|peer| {
+                    peer.supports_retirement_and_reconciliation = supports_retirement_and_reconciliation
+                });
             }
-            Event::DialabilityChanged { peer, link, is_dialable } => {
-                self.current_link(peer, link).into_iter().for_each(|link| link.is_dialable = is_dialable);
+            Event::OutboundConnectivityChanged { peer, link_id, is_dialable } => {
+                self.current_link(peer, link_id)
+                    .into_iter()
+                    .for_each(|link_id| link_id.is_dialable = is_dialable);
             }
-            Event::ServingChanged(is_serving) => self.set_serving(is_serving, &mut context),
+            Event::ServingStatusChanged(is_serving) => {
+                self.on_serving_status_changed(is_serving, &mut context)
+            }
             Event::LeasesNeeded => self.on_leases_needed(&mut context),
-            Event::Tick => self.tick(&mut context),
+            Event::Tick => self.on_tick(&mut context),
         }
-        self.update_throttle(&mut context);
+        self.update_write_throttle(&mut context);
         self.update_serving_deadline(&mut context);
         context.effects
     }
 
     fn change_topology(&mut self, topology: Topology, context: &mut EventContext<'_>) {
-        let known_version = self.topology.layout_version();
-        let is_new_placement = topology.placement_hash() != self.topology.placement_hash();
+        let known_version = self.topology.newest_layout_version();
+        let is_new_placement = topology.region_placement_hash() != self.topology.region_placement_hash();
         self.topology = topology;
-        self.update_neighbors(is_new_placement, context.now);
-        if self.topology.layout_version() > known_version {
-            self.handed_over_since.clear();
-            self.announce_layout(context);
+        self.update_lease_neighbors(is_new_placement, context.now);
+        if self.topology.newest_layout_version() > known_version {
+            self.handover_confirmed_since.clear();
+            self.announce_layout_version(context);
         }
         let removed_peers: Vec<ReplicaId> =
             self.peers.keys().copied().filter(|peer| !self.topology.is_peer(*peer)).collect();
@@ -364,29 +388,29 @@ impl Core {
                 context.effects.push(Effect::Close { peer, reason: CloseReason::Removed });
             }
         }
-        self.clock_monitor.retain_peers(|peer| self.topology.is_peer(peer));
+        self.clock_monitor.retain_peer_estimates(|peer| self.topology.is_peer(peer));
         // Restart gap detection, because the last entries that a removed node sent may still arrive.
-        self.open_gaps.clear();
+        self.unfilled_log_gaps.clear();
         self.digest_mismatches.clear();
-        self.retirement.cancel();
-        for peer in self.update_peers(context.now) {
-            self.start_vector_exchange(peer, true, context);
+        self.origin_retirement_round.cancel();
+        for peer in self.update_shared_partitions(context.now) {
+            self.start_version_vector_exchange(peer, true, context);
         }
-        self.plan_sync();
+        self.plan_rebalancing_sync();
         self.request_sync_points(context);
     }
 
     /// Recomputes which partitions this node shares with each peer, and starts tracking new peers. Returns
     /// the peers whose shared partitions changed.
-    fn update_peers(&mut self, now: Duration) -> Vec<ReplicaId> {
+    fn update_shared_partitions(&mut self, now: Duration) -> Vec<ReplicaId> {
         let mut changed = Vec::new();
         for id in self.topology.peers() {
             let shared = self.topology.shared_partitions(id);
             let peer = self.peers.entry(id).or_insert_with(|| Peer::new(now));
             if peer.shared_partitions != shared {
                 let topology = &self.topology;
-                peer.delivered_vectors.retain(|partition, _| topology.is_replica_of(id, *partition));
-                peer.confirmed_vectors.retain(|partition, _| topology.is_replica_of(id, *partition));
+                peer.delivered_version_vectors.retain(|partition, _| topology.is_replica_of(id, *partition));
+                peer.applied_version_vectors.retain(|partition, _| topology.is_replica_of(id, *partition));
                 peer.shared_partitions = shared;
                 changed.push(id);
             }
@@ -395,7 +419,7 @@ impl Core {
     }
 
     fn on_connected(&mut self, origin: Origin, link_id: u64, context: &mut EventContext<'_>) {
-        self.send_previous_disk_mark(origin, context);
+        self.send_previous_disk_watermark(origin, context);
         let Some(peer) = self.peers.get_mut(&origin.replica) else {
             context.effects.push(Effect::Close { peer: origin.replica, reason: CloseReason::Removed });
             return;
@@ -403,27 +427,27 @@ impl Core {
         let link = Link::new(link_id, context.now);
         // Send a heartbeat immediately, so that a node with a wrong clock finds out before it has served for
         // long.
-        context.send(
+        context.send_message(
             origin.replica,
             Message::Heartbeat(link.build_heartbeat(context.clock_reading(), context.local_state)),
         );
         if let Some(replaced) = peer.link.replace(link).filter(|replaced| replaced.has_received_vectors) {
-            peer.previous_link_last_message_at = replaced.last_message_at;
+            peer.last_contact_before_disconnect_at = replaced.last_message_at;
         }
-        peer.origin = Some(origin);
+        peer.last_known_origin = Some(origin);
         // The peer may have crashed and lost unsynced entries, so its earlier reports no longer apply.
-        peer.delivered_vectors.clear();
-        peer.confirmed_vectors.clear();
+        peer.delivered_version_vectors.clear();
+        peer.applied_version_vectors.clear();
         peer.freshness.reset_for_new_link(context.local_state);
-        peer.stalls.clear();
-        let confirmation_to_resend = peer.recent_confirmations.to_resend(origin);
-        context.send(origin.replica, Message::LayoutVersion(self.topology.layout_version()));
+        peer.stall_trackers.clear();
+        let confirmation_to_resend = peer.recent_confirmations.confirmation_to_resend(origin);
+        context.send_message(origin.replica, Message::LayoutVersion(self.topology.newest_layout_version()));
         if let Some(applied) = confirmation_to_resend {
-            context.send(origin.replica, Message::Applied(applied));
+            context.send_message(origin.replica, Message::Applied(applied));
         }
         // The peer also sends its vectors when the link opens, so no reply is needed.
-        self.start_vector_exchange(origin.replica, false, context);
-        self.reset_neighbor(origin.replica, true, context.now);
+        self.start_version_vector_exchange(origin.replica, false, context);
+        self.reset_neighbor_lease_state(origin.replica, true, context.now);
         self.request_sync_points(context);
     }
 
@@ -432,11 +456,11 @@ impl Core {
         let Some(link) = peer.link.take_if(|link| link.id == link_id) else { return };
         peer.disconnected_since = context.now;
         if link.has_received_vectors {
-            peer.previous_link_last_message_at = link.last_message_at;
+            peer.last_contact_before_disconnect_at = link.last_message_at;
         }
-        self.drop_backlog(replica);
+        self.stop_waiting_for_peer_entries(replica);
         self.digest_mismatches.retain(|(other, _), _| *other != replica);
-        self.reset_neighbor(replica, false, context.now);
+        self.reset_neighbor_lease_state(replica, false, context.now);
         self.reroute_relayed_entries(replica, link, context);
     }
 
@@ -454,7 +478,7 @@ impl Core {
             Message::Hashes(peer_hashes) => self.on_gossip_hashes(from, peer_hashes, context),
             Message::Digests(digests) => self.on_digests(from, &digests, context),
             Message::Vectors { vectors, reply_wanted } => {
-                self.on_vectors(from, vectors, reply_wanted, context);
+                self.on_version_vectors(from, vectors, reply_wanted, context);
             }
             Message::LogTruncated(partitions) => self.queue_transfers(from, partitions, context),
             Message::LayoutVersion(_) => self.request_sync_points(context),
@@ -466,64 +490,82 @@ impl Core {
             }
             Message::GapsAsked(gaps) => Self::on_gap_query(from, gaps, context),
             Message::GapsShared(gaps) => self.on_gap_response(from, &gaps, context),
-            Message::Seen(vectors) => self.on_latest_entries(from, vectors, context),
+            Message::Seen(vectors) => self.on_latest_entries_report(from, vectors, context),
             Message::Heartbeat(beat) => self.on_heartbeat(from, beat, context),
-            Message::LeaseRequest(request) => self.grant_lease(from, request, context),
+            Message::LeaseRequest(request) => self.on_lease_request(from, request, context),
             Message::LeaseGrant(grant) => self.on_lease_grant(from, grant, context),
-            Message::RetireProposal { round, floors } => {
-                self.on_retire_proposal(from, round, &floors, context)
+            Message::OriginRetirementProposal { round, retired_origins } => {
+                self.on_retirement_proposal(from, round, &retired_origins, context)
             }
-            Message::RetireVote { round, rejected } => self.on_retire_vote(from, round, &rejected, context),
-            Message::OriginsRetired(floors) => self.on_origins_retired(from, floors, context),
-            Message::PreviousDiskMark(mark) => context.effects.push(Effect::CheckDiskRollback(mark)),
+            Message::OriginRetirementVote { round, rejected_partitions } => {
+                self.on_retirement_vote(from, round, &rejected_partitions, context)
+            }
+            Message::OriginsRetired(retired_origins) => {
+                self.on_origins_retired(from, retired_origins, context)
+            }
+            Message::DiskWatermarkBeforeRestart(mark) => {
+                context.effects.push(Effect::CheckDiskRollback(mark))
+            }
             // Confirmations matter only to the writes that wait for them. They do not change the core's
             // state.
             Message::Applied(_) => {}
         }
     }
 
-    fn on_latest_entries(&mut self, from: ReplicaId, vectors: PartitionVectors, context: &EventContext<'_>) {
-        self.track_peer_writes(from, &vectors, context);
+    fn on_latest_entries_report(
+        &mut self,
+        from: ReplicaId,
+        vectors: PartitionVectors,
+        context: &EventContext<'_>,
+    ) {
+        self.add_peer_writes_as_catch_up_target(from, &vectors, context);
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.freshness.record_report(vectors);
         }
     }
 
-    fn on_heartbeat(&mut self, from: ReplicaId, beat: Heartbeat, context: &mut EventContext<'_>) {
+    fn on_heartbeat(&mut self, from: ReplicaId, heartbeat: Heartbeat, context: &mut EventContext<'_>) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
-        peer.synced_block = beat.synced_block;
+        peer.first_unsynced_block = heartbeat.first_unsynced_block;
         let is_first = link.is_awaiting_first_heartbeat();
-        let round_trip = link.record_heartbeat(beat, context.now);
-        let echoed_sent_at = Duration::from_micros(beat.echo_us);
+        let round_trip = link.record_heartbeat(heartbeat, context.now);
+        let echoed_sent_at = Duration::from_micros(heartbeat.echo_us);
         // The link is ordered, so the peer has by now reported everything that it had when it received the
         // echoed heartbeat.
         if round_trip.is_some() && echoed_sent_at <= context.now {
-            peer.freshness.mark_reported_through(echoed_sent_at, context.local_state);
+            peer.freshness.mark_reports_complete_as_of(echoed_sent_at, context.local_state);
         }
         // Echo the first heartbeat immediately, so that the peer can measure the round trip without waiting
         // for the next interval.
         if is_first {
             self.send_heartbeat(from, &mut PartitionVectors::new(), context);
         }
-        if let Some(round_trip) = round_trip.filter(|_| beat.wall_ms > 0) {
-            self.clock_monitor.record_peer_clock(from, beat.wall_ms, round_trip, context.clock_reading());
-            self.check_clock(context);
+        if let Some(round_trip) = round_trip.filter(|_| heartbeat.wall_ms > 0) {
+            self.clock_monitor.record_peer_clock(
+                from,
+                heartbeat.wall_ms,
+                round_trip,
+                context.clock_reading(),
+            );
+            self.check_clock_skew(context);
         }
     }
 
-    fn check_clock(&mut self, context: &mut EventContext<'_>) {
+    fn check_clock_skew(&mut self, context: &mut EventContext<'_>) {
         context.effects.extend(
-            self.clock_monitor.evaluate(context.clock_reading(), self.peers.is_empty()).map(Effect::Clock),
+            self.clock_monitor
+                .evaluate_local_clock(context.clock_reading(), self.peers.is_empty())
+                .map(Effect::Clock),
         );
     }
 
-    fn tick(&mut self, context: &mut EventContext<'_>) {
+    fn on_tick(&mut self, context: &mut EventContext<'_>) {
         self.tick_readiness(context);
-        self.tick_leases(self.wake_at(), context);
-        self.check_clock(context);
+        self.tick_leases(self.next_tick_at(), context);
+        self.check_clock_skew(context);
         let interval = Duration::from_millis(self.config.heartbeat_ms);
-        let silence_max = link_silence_max(&self.config);
+        let silence_max = link_silence_timeout(&self.config);
         let is_heartbeat_due = context.now >= self.next_heartbeat_at;
         let mut live_peers = Vec::new();
         for (id, peer) in &self.peers {
@@ -545,8 +587,8 @@ impl Core {
             self.start_gossip_round(context);
             self.request_sync_points(context);
             self.check_sync_progress(context);
-            self.check_gaps(context);
-            self.propose_retirement(context);
+            self.query_and_skip_log_gaps(context);
+            self.propose_origin_retirement(context);
         }
     }
 
@@ -567,7 +609,7 @@ fn startup_connect_timeout(config: &ReplicationConfig) -> Duration {
 }
 
 /// Returns how long a link may be silent before it is closed.
-fn link_silence_max(config: &ReplicationConfig) -> Duration {
+fn link_silence_timeout(config: &ReplicationConfig) -> Duration {
     Duration::from_millis(config.heartbeat_ms) * config.heartbeat_misses_max
 }
 
@@ -575,23 +617,23 @@ impl Peer {
     fn new(now: Duration) -> Self {
         Self {
             link: None,
-            origin: None,
-            supports_recovery: true,
-            synced_block: 0,
-            previous_disk_mark: DiskWatermark::default(),
-            previous_link_last_message_at: now,
+            last_known_origin: None,
+            supports_retirement_and_reconciliation: true,
+            first_unsynced_block: 0,
+            disk_watermark_before_restart: DiskWatermark::default(),
+            last_contact_before_disconnect_at: now,
             shared_partitions: Vec::new(),
-            delivered_vectors: PartitionVectors::new(),
-            confirmed_vectors: PartitionVectors::new(),
+            delivered_version_vectors: PartitionVectors::new(),
+            applied_version_vectors: PartitionVectors::new(),
             freshness: PeerFreshness::default(),
-            stalls: BTreeMap::new(),
+            stall_trackers: BTreeMap::new(),
             recent_confirmations: RecentConfirmations::default(),
             disconnected_since: now,
         }
     }
 
-    fn is_delivered(&self, partition: Partition, origin: Origin, seq: u64) -> bool {
-        self.delivered_vectors.get(&partition).is_some_and(|vector| vector.get(&origin) >= seq)
+    fn is_entry_delivered(&self, partition: Partition, origin: Origin, seq: u64) -> bool {
+        self.delivered_version_vectors.get(&partition).is_some_and(|vector| vector.get(&origin) >= seq)
     }
 }
 
@@ -601,6 +643,30 @@ mod harness;
 // Deprecated. A type alias cannot stand in for a trait or a constructor.
 #[doc(hidden)]
 pub use self::LocalState as Held;
+
+#[deprecated(note = "renamed to `ReplicationCore`")]
+#[doc(hidden)]
+pub type Core = ReplicationCore;
+
+impl ReplicationCore {
+    #[deprecated(note = "renamed to `next_tick_at`")]
+    #[doc(hidden)]
+    pub fn wake_at(&self) -> Duration {
+        self.next_tick_at()
+    }
+
+    #[deprecated(note = "renamed to `handle_event`")]
+    #[doc(hidden)]
+    pub fn handle(
+        &mut self,
+        event: Event,
+        now: Now,
+        local_state: &dyn LocalState,
+        rng: &mut StdRng,
+    ) -> Vec<Effect> {
+        self.handle_event(event, now, local_state, rng)
+    }
+}
 
 #[cfg(test)]
 mod tests;

@@ -6,14 +6,14 @@ use std::time::Duration;
 use sojourn_model::session::epoch::covers;
 use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 
-use super::{Core, LocalState, Peer};
+use super::{LocalState, Peer, ReplicationCore};
 
 /// A peer that has had no link for this long is considered down. The delay gives links time to open after
 /// startup.
-const PEER_DOWN_AFTER: Duration = Duration::from_secs(5);
+const PEER_DOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The round-trip time that is assumed for a peer until one has been measured.
-const DEFAULT_ROUND_TRIP: Duration = Duration::from_millis(200);
+const DEFAULT_ROUND_TRIP_TIME: Duration = Duration::from_millis(200);
 
 /// The replication status of one peer, as seen from this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,13 +37,18 @@ pub struct PeerState {
     pub round_trip_us: Option<u64>,
 }
 
-impl Core {
+impl ReplicationCore {
     /// Returns whether `peer` has reported having every log entry in `wanted`. Always returns `false` for a
     /// disconnected peer, because it may have crashed and lost unsynced entries.
     #[must_use]
-    pub fn is_known_to_hold(&self, peer: ReplicaId, partition: Partition, wanted: &VersionVector) -> bool {
+    pub fn is_peer_known_to_have_entries(
+        &self,
+        peer: ReplicaId,
+        partition: Partition,
+        wanted: &VersionVector,
+    ) -> bool {
         let holds = |peer: &Peer| {
-            peer.confirmed_vectors.get(&partition).is_some_and(|confirmed| covers(confirmed, wanted))
+            peer.applied_version_vectors.get(&partition).is_some_and(|confirmed| covers(confirmed, wanted))
         };
         self.peers.get(&peer).is_some_and(|peer| peer.link.is_some() && holds(peer))
     }
@@ -64,17 +69,19 @@ impl Core {
 
     /// Returns the last measured round-trip time to `peer`, or a default if there is no measurement.
     #[must_use]
-    pub fn round_trip(&self, peer: ReplicaId) -> Duration {
+    pub fn round_trip_time(&self, peer: ReplicaId) -> Duration {
         let link = self.peers.get(&peer).and_then(|peer| peer.link.as_ref());
-        link.and_then(|link| link.round_trip).unwrap_or(DEFAULT_ROUND_TRIP)
+        link.and_then(|link| link.round_trip_time).unwrap_or(DEFAULT_ROUND_TRIP_TIME)
     }
 
     /// Returns the expected round-trip time to each peer that is not considered down.
     #[must_use]
-    pub fn round_trips(&self, now: Duration) -> BTreeMap<ReplicaId, Duration> {
+    pub fn round_trip_times(&self, now: Duration) -> BTreeMap<ReplicaId, Duration> {
         let round_trip = |peer: &Peer| match &peer.link {
-            Some(link) => Some(link.round_trip.unwrap_or(DEFAULT_ROUND_TRIP)),
-            None if now.saturating_sub(peer.disconnected_since) < PEER_DOWN_AFTER => Some(DEFAULT_ROUND_TRIP),
+            Some(link) => Some(link.round_trip_time.unwrap_or(DEFAULT_ROUND_TRIP_TIME)),
+            None if now.saturating_sub(peer.disconnected_since) < PEER_DOWN_TIMEOUT => {
+                Some(DEFAULT_ROUND_TRIP_TIME)
+            }
             None => None,
         };
         self.peers.iter().filter_map(|(id, peer)| Some((*id, round_trip(peer)?))).collect()
@@ -82,7 +89,7 @@ impl Core {
 
     /// Returns the replication status of every peer, ordered by replica ID.
     #[must_use]
-    pub fn peers(&self, now: Duration, local_state: &dyn LocalState) -> Vec<PeerState> {
+    pub fn peer_states(&self, now: Duration, local_state: &dyn LocalState) -> Vec<PeerState> {
         self.peers.iter().map(|(id, peer)| peer.replication_status(*id, now, local_state)).collect()
     }
 }
@@ -100,7 +107,7 @@ impl Peer {
                 connected: false,
                 lagging: false,
                 lag_entries: self.count_undelivered_entries(local_state),
-                lag_ms: millis(now.saturating_sub(self.disconnected_since)),
+                lag_ms: duration_to_millis(now.saturating_sub(self.disconnected_since)),
                 buffered_bytes: 0,
                 round_trip_us: None,
             };
@@ -110,23 +117,25 @@ impl Peer {
         // Check all in-flight entries, not only the first: an entry from the log can be older than entries
         // sent before it.
         let queued_times =
-            link.in_flight.iter().chain(link.send_queue.front()).map(|outbound| outbound.queued_at);
+            link.in_flight_entries.iter().chain(link.send_queue.front()).map(|outbound| outbound.queued_at);
         let catch_up_times = link.catch_up_ranges.values().map(|range| range.missing_since);
-        let since = queued_times.chain(link.lagging_since).chain(catch_up_times).min();
+        let since = queued_times.chain(link.buffer_overflowed_at).chain(catch_up_times).min();
         PeerState {
             replica,
             connected: true,
-            lagging: link.lagging_since.is_some(),
-            lag_entries: catch_up_entries + (link.in_flight.len() + link.send_queue.len()) as u64,
-            lag_ms: since.map_or(0, |since| millis(now.saturating_sub(since))),
+            lagging: link.buffer_overflowed_at.is_some(),
+            lag_entries: catch_up_entries + (link.in_flight_entries.len() + link.send_queue.len()) as u64,
+            lag_ms: since.map_or(0, |since| duration_to_millis(now.saturating_sub(since))),
             buffered_bytes: link.buffered_bytes() as u64,
-            round_trip_us: link.round_trip.map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX)),
+            round_trip_us: link
+                .round_trip_time
+                .map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX)),
         }
     }
 
     fn count_undelivered_entries(&self, local_state: &dyn LocalState) -> u64 {
         let count_in_partition = |partition| {
-            let known = self.delivered_vectors.get(partition);
+            let known = self.delivered_version_vectors.get(partition);
             let local_dots = local_state.vector(*partition).dots.into_iter();
             local_dots
                 .map(move |(origin, seq)| seq.saturating_sub(known.map_or(0, |known| known.get(&origin))))
@@ -136,14 +145,40 @@ impl Peer {
     }
 }
 
-fn millis(time: Duration) -> u64 {
+fn duration_to_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Core {
+impl ReplicationCore {
     #[deprecated(note = "renamed to `longest_link_silence`")]
     #[doc(hidden)]
     pub fn silence(&self, now: Duration) -> Duration {
         self.longest_link_silence(now)
+    }
+}
+
+impl ReplicationCore {
+    #[deprecated(note = "renamed to `is_peer_known_to_have_entries`")]
+    #[doc(hidden)]
+    pub fn is_known_to_hold(&self, peer: ReplicaId, partition: Partition, wanted: &VersionVector) -> bool {
+        self.is_peer_known_to_have_entries(peer, partition, wanted)
+    }
+
+    #[deprecated(note = "renamed to `round_trip_time`")]
+    #[doc(hidden)]
+    pub fn round_trip(&self, peer: ReplicaId) -> Duration {
+        self.round_trip_time(peer)
+    }
+
+    #[deprecated(note = "renamed to `round_trip_times`")]
+    #[doc(hidden)]
+    pub fn round_trips(&self, now: Duration) -> BTreeMap<ReplicaId, Duration> {
+        self.round_trip_times(now)
+    }
+
+    #[deprecated(note = "renamed to `peer_states`")]
+    #[doc(hidden)]
+    pub fn peers(&self, now: Duration, local_state: &dyn LocalState) -> Vec<PeerState> {
+        self.peer_states(now, local_state)
     }
 }

@@ -12,11 +12,11 @@ use sojourn_model::session::ReplicaId;
 use sojourn_storage::engine::LogEntry;
 
 use super::link::{OutboundEntry, entry_size_bytes};
-use super::{Core, EventContext};
+use super::{EventContext, ReplicationCore};
 
 /// The number of entries that a reconnecting peer must be missing before urgent entries, such as revocations,
 /// are sent ahead of the rest. A shorter backlog arrives after about one log read anyway.
-const BACKLOG_ENTRIES_MIN: u64 = 256;
+const PRIORITIZATION_BACKLOG_ENTRIES_MIN: u64 = 256;
 
 /// This node's most recent urgent log entries (revocations, and writes that wait for confirmation), which are
 /// sent first to a peer that reconnects. They are kept in memory because the log has no index of urgent
@@ -24,25 +24,25 @@ const BACKLOG_ENTRIES_MIN: u64 = 256;
 #[derive(Default)]
 pub(super) struct RecentUrgentEntries {
     entries: VecDeque<Arc<LogEntry>>,
-    bytes: usize,
+    size_bytes: usize,
 }
 
 impl RecentUrgentEntries {
-    pub(super) fn push_bounded(&mut self, entry: &Arc<LogEntry>, bytes_max: usize) {
-        self.bytes += entry_size_bytes(entry);
+    pub(super) fn push_and_evict_oldest(&mut self, entry: &Arc<LogEntry>, bytes_max: usize) {
+        self.size_bytes += entry_size_bytes(entry);
         self.entries.push_back(entry.clone());
-        while self.bytes > bytes_max
+        while self.size_bytes > bytes_max
             && let Some(oldest) = self.entries.pop_front()
         {
-            self.bytes -= entry_size_bytes(&oldest);
+            self.size_bytes -= entry_size_bytes(&oldest);
         }
     }
 }
 
-impl Core {
+impl ReplicationCore {
     /// Returns how many bytes of each link's send buffer are reserved for urgent entries, such as
     /// revocations.
-    pub(super) fn urgent_bytes_max(&self) -> usize {
+    pub(super) fn bytes_reserved_for_urgent_entries(&self) -> usize {
         self.config.buffer_bytes_max / 8
     }
 
@@ -54,7 +54,7 @@ impl Core {
         let bytes_max = self.config.buffer_bytes_max.saturating_sub(link.buffered_bytes());
         let backlog: u64 =
             link.catch_up_ranges.values().map(|range| range.until_seq.saturating_sub(range.after_seq)).sum();
-        if backlog < BACKLOG_ENTRIES_MIN {
+        if backlog < PRIORITIZATION_BACKLOG_ENTRIES_MIN {
             return;
         }
         for entry in &self.recent_urgent_entries.entries {
@@ -64,7 +64,7 @@ impl Core {
             {
                 let outbound = OutboundEntry {
                     entry: entry.clone(),
-                    should_relay: range.should_relay,
+                    peer_should_relay: range.peer_should_relay,
                     queued_at: context.now,
                 };
                 link.urgent_queue.push_if_fits(outbound, bytes_max);

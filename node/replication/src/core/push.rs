@@ -8,9 +8,9 @@ use sojourn_storage::engine::LogEntry;
 
 use super::link::{DeliveryPath, Link, OutboundEntry};
 use super::topology::pick_by_rendezvous_hash;
-use super::{CloseReason, Core, Effect, EventContext, Message};
+use super::{CloseReason, Effect, EventContext, Message, ReplicationCore};
 
-impl Core {
+impl ReplicationCore {
     /// Sends this node's new writes to the other replicas in its region, and to one replica in each other
     /// region, which forwards them there.
     pub(super) fn push_local_writes(&mut self, entries: Vec<Arc<LogEntry>>, context: &mut EventContext<'_>) {
@@ -18,20 +18,21 @@ impl Core {
         for entry in entries {
             let partition = entry.key.partition(self.topology.partition_count());
             if entry.is_urgent() {
-                self.recent_urgent_entries.push_bounded(&entry, self.urgent_bytes_max());
+                self.recent_urgent_entries
+                    .push_and_evict_oldest(&entry, self.bytes_reserved_for_urgent_entries());
             }
             for (to, relay) in self.push_destinations(partition, entry.origin.replica) {
-                self.enqueue(to, partition, &entry, relay, context);
+                self.enqueue_entry(to, partition, &entry, relay, context);
                 peers_to_flush.insert(to);
             }
         }
-        self.flush_all(peers_to_flush, context);
+        self.send_queued_entries_to_peers(peers_to_flush, context);
     }
 
     /// Returns the peers to which a new entry of the partition is sent. Each peer is paired with a flag that
     /// is `true` if it must forward the entry within its region.
     fn push_destinations(&self, partition: Partition, origin: ReplicaId) -> Vec<(ReplicaId, bool)> {
-        let Some(regions) = self.topology.replicas(partition) else { return Vec::new() };
+        let Some(regions) = self.topology.write_replicas(partition) else { return Vec::new() };
         let mut destinations: Vec<(ReplicaId, bool)> =
             self.topology.neighbor_replicas(partition).map(|neighbor| (neighbor, false)).collect();
         for (region, replicas) in regions {
@@ -53,7 +54,8 @@ impl Core {
         replicas: &[ReplicaId],
     ) -> Option<ReplicaId> {
         let link = |replica: &ReplicaId| self.peers.get(replica).and_then(|peer| peer.link.as_ref());
-        let keeps_up = |replica: &ReplicaId| link(replica).is_some_and(|link| link.lagging_since.is_none());
+        let keeps_up =
+            |replica: &ReplicaId| link(replica).is_some_and(|link| link.buffer_overflowed_at.is_none());
         pick_by_rendezvous_hash(partition, origin, replicas.iter().copied().filter(keeps_up)).or_else(|| {
             pick_by_rendezvous_hash(
                 partition,
@@ -63,46 +65,46 @@ impl Core {
         })
     }
 
-    fn enqueue(
+    fn enqueue_entry(
         &mut self,
         to: ReplicaId,
         partition: Partition,
         entry: &Arc<LogEntry>,
-        should_relay: bool,
+        peer_should_relay: bool,
         context: &EventContext<'_>,
     ) {
         // Keep a neighbor's entries in order: its acknowledgments count only without gaps, and Redis writes
         // wait for them.
         let in_order = self.topology.is_neighbor(to);
-        let urgent_bytes_max = self.urgent_bytes_max();
+        let urgent_bytes_max = self.bytes_reserved_for_urgent_entries();
         let config = &self.config;
         let Some(peer) = self.peers.get_mut(&to) else { return };
-        if peer.is_delivered(partition, entry.origin, entry.seq) {
+        if peer.is_entry_delivered(partition, entry.origin, entry.seq) {
             return;
         }
         let Some(link) = &mut peer.link else { return };
-        let outbound = OutboundEntry { entry: entry.clone(), should_relay, queued_at: context.now };
+        let outbound = OutboundEntry { entry: entry.clone(), peer_should_relay, queued_at: context.now };
         let bulk_bytes_max = config.buffer_bytes_max - urgent_bytes_max;
         let is_delayed = link.enqueue(partition, outbound, in_order, bulk_bytes_max)
             == DeliveryPath::CatchUpFromLog
-            || link.in_flight_bytes + link.send_queue.bytes() > config.in_flight_bytes_max;
+            || link.in_flight_bytes + link.send_queue.size_bytes() > config.in_flight_bytes_max;
         // An urgent entry that would be delayed gets a second copy, which is sent ahead of the backlog.
         if is_delayed && entry.is_urgent() {
             let bytes_free = config.buffer_bytes_max.saturating_sub(link.buffered_bytes());
-            let outbound = OutboundEntry { entry: entry.clone(), should_relay, queued_at: context.now };
-            link.urgent_queue.push_if_fits(outbound, link.urgent_queue.bytes() + bytes_free);
+            let outbound = OutboundEntry { entry: entry.clone(), peer_should_relay, queued_at: context.now };
+            link.urgent_queue.push_if_fits(outbound, link.urgent_queue.size_bytes() + bytes_free);
         }
     }
 
-    fn flush_all(&mut self, peers: BTreeSet<ReplicaId>, context: &mut EventContext<'_>) {
+    fn send_queued_entries_to_peers(&mut self, peers: BTreeSet<ReplicaId>, context: &mut EventContext<'_>) {
         for peer in peers {
-            self.flush(peer, context);
+            self.send_queued_entries(peer, context);
         }
     }
 
     /// Sends peer `to` as many queued entries as the flow-control window allows. If the peer is lagging, also
     /// requests the next log read for it.
-    pub(super) fn flush(&mut self, to: ReplicaId, context: &mut EventContext<'_>) {
+    pub(super) fn send_queued_entries(&mut self, to: ReplicaId, context: &mut EventContext<'_>) {
         let config = &self.config;
         let Some(link) = self.peers.get_mut(&to).and_then(|peer| peer.link.as_mut()) else { return };
         while let Some((entries, relay)) = link.take_batch(config) {
@@ -117,14 +119,14 @@ impl Core {
         &mut self,
         from: ReplicaId,
         link_id: u64,
-        entries: u64,
+        entry_count: u64,
         context: &mut EventContext<'_>,
     ) {
         let Some(link) = self.current_link(from, link_id) else { return };
         link.last_message_at = context.now;
-        link.entries_received += entries;
-        let entries = link.entries_received;
-        context.send(from, Message::BatchAck { entries });
+        link.received_entry_count += entry_count;
+        let entry_count = link.received_entry_count;
+        context.send_message(from, Message::BatchAck { entries: entry_count });
     }
 
     /// Forwards entries that arrived from another region to the other replicas in this region.
@@ -139,11 +141,11 @@ impl Core {
             let partition = entry.key.partition(self.topology.partition_count());
             let neighbors: Vec<ReplicaId> = self.topology.neighbor_replicas(partition).collect();
             for to in neighbors.into_iter().filter(|to| *to != from && *to != entry.origin.replica) {
-                self.enqueue(to, partition, &entry, false, context);
+                self.enqueue_entry(to, partition, &entry, false, context);
                 peers_to_flush.insert(to);
             }
         }
-        self.flush_all(peers_to_flush, context);
+        self.send_queued_entries_to_peers(peers_to_flush, context);
     }
 
     /// Handles a peer's cumulative acknowledgment: marks the entries as delivered, and sends more into the
@@ -158,14 +160,15 @@ impl Core {
         };
         for outbound in acked {
             let entry = outbound.entry;
-            let vector = peer.delivered_vectors.entry(entry.key.partition(partition_count)).or_default();
+            let vector =
+                peer.delivered_version_vectors.entry(entry.key.partition(partition_count)).or_default();
             // A version vector has no gaps, so an entry that was delivered out of order, such as an urgent
             // copy, cannot advance it.
             if vector.get(&entry.origin) + 1 == entry.seq {
                 vector.dots.insert(entry.origin, entry.seq);
             }
         }
-        self.flush(from, context);
+        self.send_queued_entries(from, context);
     }
 
     /// Resends the entries that the disconnected peer `old_relay` had to forward within its region but did
@@ -178,18 +181,18 @@ impl Core {
         context: &mut EventContext<'_>,
     ) {
         let mut peers_to_flush = BTreeSet::new();
-        for outbound in link.into_unacked_entries().filter(|outbound| outbound.should_relay) {
+        for outbound in link.into_unacked_entries().filter(|outbound| outbound.peer_should_relay) {
             let entry = outbound.entry;
             let partition = entry.key.partition(self.topology.partition_count());
             let region = self.topology.region_of(old_relay);
-            let replicas = region.and_then(|region| self.topology.replicas(partition)?.get(region));
+            let replicas = region.and_then(|region| self.topology.write_replicas(partition)?.get(region));
             let new_relay =
                 replicas.and_then(|replicas| self.choose_relay(partition, entry.origin.replica, replicas));
             if let Some(to) = new_relay {
-                self.enqueue(to, partition, &entry, true, context);
+                self.enqueue_entry(to, partition, &entry, true, context);
                 peers_to_flush.insert(to);
             }
         }
-        self.flush_all(peers_to_flush, context);
+        self.send_queued_entries_to_peers(peers_to_flush, context);
     }
 }

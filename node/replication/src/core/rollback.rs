@@ -6,33 +6,49 @@
 use sojourn_model::session::Origin;
 use sojourn_storage::engine::DiskWatermark;
 
-use super::{Core, EventContext, Message};
+use super::{EventContext, Message, ReplicationCore};
 
-impl Core {
+impl ReplicationCore {
     /// Sends a connecting peer the high-water mark that its disk had reached before its last restart, so that
     /// it can detect a restore from an old snapshot. Must be called before `Peer::last_known_origin` is
     /// updated, because it compares that field with `new_origin` to detect a restart.
-    pub(super) fn send_previous_disk_mark(&mut self, new_origin: Origin, context: &mut EventContext<'_>) {
+    pub(super) fn send_previous_disk_watermark(
+        &mut self,
+        new_origin: Origin,
+        context: &mut EventContext<'_>,
+    ) {
         let Some(peer) = self.peers.get_mut(&new_origin.replica) else { return };
-        if peer.origin != Some(new_origin) {
+        if peer.last_known_origin != Some(new_origin) {
             // This node forgets heartbeats when it restarts, but its version vectors still name each
             // incarnation that wrote something.
             let incarnations = peer.shared_partitions.iter().flat_map(|partition| {
                 let origins = context.local_state.vector(*partition).dots.into_keys();
                 let earlier =
                     origins.filter(|origin| origin.replica == new_origin.replica && *origin != new_origin);
-                let retired =
-                    context.local_state.retired_origins(*partition).floor(new_origin.replica).incarnation;
+                let retired = context
+                    .local_state
+                    .retired_origins(*partition)
+                    .retirement_floor(new_origin.replica)
+                    .highest_incarnation;
                 earlier.map(|origin| origin.incarnation).chain([retired])
             });
-            let incarnation =
-                incarnations.chain(peer.origin.map(|origin| origin.incarnation)).max().unwrap_or(0);
-            peer.previous_disk_mark =
-                DiskWatermark { incarnation, synced_block: std::mem::take(&mut peer.synced_block) };
+            let incarnation = incarnations
+                .chain(peer.last_known_origin.map(|origin| origin.incarnation))
+                .max()
+                .unwrap_or(0);
+            peer.disk_watermark_before_restart = DiskWatermark {
+                incarnation,
+                first_unsynced_block: std::mem::take(&mut peer.first_unsynced_block),
+            };
         }
         // Send the mark on every link, because the first link may break before the message arrives.
-        if peer.supports_recovery && peer.previous_disk_mark != DiskWatermark::default() {
-            context.send(new_origin.replica, Message::PreviousDiskMark(peer.previous_disk_mark));
+        if peer.supports_retirement_and_reconciliation
+            && peer.disk_watermark_before_restart != DiskWatermark::default()
+        {
+            context.send_message(
+                new_origin.replica,
+                Message::DiskWatermarkBeforeRestart(peer.disk_watermark_before_restart),
+            );
         }
     }
 }

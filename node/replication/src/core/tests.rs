@@ -22,14 +22,14 @@ fn small_buffer_config() -> ReplicationConfig {
 
 /// A single replication core without a network, whose effects the test inspects directly.
 struct StandaloneNode {
-    core: Core,
+    core: ReplicationCore,
     engine: FakeEngine,
     rng: StdRng,
 }
 
 impl StandaloneNode {
     fn new(me: u16, regions: &[u16]) -> Self {
-        let core = Core::new(
+        let core = ReplicationCore::new(
             ReplicationConfig::default(),
             topology(me, regions),
             CLOCK_BOUNDS,
@@ -40,7 +40,7 @@ impl StandaloneNode {
 
     fn handle_at(&mut self, ms: u64, event: Event) -> Vec<Effect> {
         let mut effects =
-            self.core.handle(event, clock_at(Duration::from_millis(ms)), &self.engine, &mut self.rng);
+            self.core.handle_event(event, clock_at(Duration::from_millis(ms)), &self.engine, &mut self.rng);
         effects.retain(|effect| !matches!(effect, Effect::SetServingDeadline { .. }));
         effects
     }
@@ -113,7 +113,7 @@ fn relay_forwards_to_neighbors_and_confirms_to_origin() {
         node.connect(peer);
     }
     let event = Event::EntriesApplied { from: ReplicaId(1), link: 1, taken: 2, pass_on: vec![entry(1, 1)] };
-    let applied = Confirmation { incarnation: 1, dots: vec![(Partition(0), 1)] };
+    let applied = WriteConfirmation { incarnation: 1, dots: vec![(Partition(0), 1)] };
     let expected = [
         Effect::Send { to: ReplicaId(1), message: Message::BatchAck { entries: 2 } },
         send_entries_effect(5, &[entry(1, 1)], false),
@@ -140,7 +140,8 @@ fn batch_ack_does_not_prove_that_peer_stores_entry() {
     let mut node = StandaloneNode::new(1, &[2]);
     node.connect(2);
     let vector = VersionVector::from(crdts::Dot::new(origin(1), 1));
-    let holds = |node: &StandaloneNode| node.core.is_known_to_hold(ReplicaId(2), Partition(0), &vector);
+    let holds =
+        |node: &StandaloneNode| node.core.is_peer_known_to_have_entries(ReplicaId(2), Partition(0), &vector);
     node.handle_at(1, Event::Committed(vec![entry(1, 1)]));
     node.receive(2, 2, Message::BatchAck { entries: 1 });
     assert!(!holds(&node), "it may hold it back until its clock is right");
@@ -158,7 +159,7 @@ fn replies_to_gossip_only_when_hashes_differ() {
     let vectors: PartitionVectors =
         (0..4).map(|number| (Partition(number), node.engine.vector(Partition(number)))).collect();
     let hash = crate::vectors::hash(&vectors);
-    let digests_hash = node.core.digests_hash(ReplicaId(2), &node.engine);
+    let digests_hash = node.core.hash_of_shared_partition_digests(ReplicaId(2), &node.engine);
     let hashes = |other, others| {
         let vectors = hash ^ other;
         let digests = digests_hash ^ others;
@@ -205,7 +206,7 @@ fn round_trip_excludes_echo_delay() {
             ..Heartbeat::default()
         }),
     );
-    let peers = node.core.peers(Duration::from_millis(50), &node.engine);
+    let peers = node.core.peer_states(Duration::from_millis(50), &node.engine);
     assert_eq!(peers[0].round_trip_us, Some(10_000));
 }
 
@@ -243,7 +244,8 @@ fn new_peer_lag_is_measured_from_vector_exchange() {
         net.write(1, 0, 100);
     }
     net.connect_all();
-    let report = |net: &TestCluster| net.nodes[&1].core.peers(net.now, &net.nodes[&1].engine)[0].clone();
+    let report =
+        |net: &TestCluster| net.nodes[&1].core.peer_states(net.now, &net.nodes[&1].engine)[0].clone();
     while report(&net).lag_entries == 0 {
         assert!(net.deliver_one(), "nothing was to be sent");
     }
@@ -262,12 +264,12 @@ fn paused_peer_has_bounded_buffer_and_catches_up_from_log() {
         net.write(1, 0, 100);
     }
     assert!(net.buffered_bytes_max() <= 4_000);
-    let report = &net.nodes[&1].core.peers(net.now, &net.nodes[&1].engine)[0];
+    let report = &net.nodes[&1].core.peer_states(net.now, &net.nodes[&1].engine)[0];
     assert!(report.lagging && report.lag_entries == 500, "{report:?}");
     net.paused_nodes.clear();
     net.deliver_all();
     assert!(net.is_converged(), "without any gossip");
-    let report = &net.nodes[&1].core.peers(net.now, &net.nodes[&1].engine)[0];
+    let report = &net.nodes[&1].core.peer_states(net.now, &net.nodes[&1].engine)[0];
     assert!(!report.lagging && report.lag_entries == 0 && report.buffered_bytes == 0, "{report:?}");
 }
 
@@ -329,7 +331,7 @@ fn truncated_log_triggers_transfer() {
 fn disconnected_peer_is_considered_down_after_timeout() {
     let mut node = StandaloneNode::new(1, &[3]);
     node.connect(2);
-    let round_trips_at = |node: &StandaloneNode, ms| node.core.round_trips(Duration::from_millis(ms));
+    let round_trips_at = |node: &StandaloneNode, ms| node.core.round_trip_times(Duration::from_millis(ms));
     assert_eq!(round_trips_at(&node, 4_999).into_keys().collect::<Vec<_>>(), [ReplicaId(2), ReplicaId(3)]);
     assert_eq!(round_trips_at(&node, 5_000).into_keys().collect::<Vec<_>>(), [ReplicaId(2)]);
     let beat = Heartbeat { sent_us: 1, echo_us: 60_000, held_us: 0, ..Heartbeat::default() };
@@ -377,7 +379,7 @@ fn a_revocation_overtakes_a_backlog() {
     assert!(contiguous_writes_on_arrival(&mut net, 501) <= 12, "only the window was ahead of it");
     net.deliver_all();
     assert!(net.is_converged());
-    assert!(net.nodes[&1].core.peers[&ReplicaId(2)].is_delivered(Partition(0), origin(1), 501));
+    assert!(net.nodes[&1].core.peers[&ReplicaId(2)].is_entry_delivered(Partition(0), origin(1), 501));
 }
 
 #[test]

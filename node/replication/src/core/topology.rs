@@ -12,17 +12,17 @@ use xxhash_rust::xxh3::xxh3_64;
 #[derive(Clone, Debug)]
 pub struct Topology {
     local_origin: Origin,
-    region: String,
+    local_region: String,
     /// The region of each node that has not been removed, including this node.
     node_regions: BTreeMap<ReplicaId, String>,
     removed_nodes: BTreeSet<ReplicaId>,
     layout: Arc<Layout>,
-    placement_hash: u64,
+    region_placement_hash: u64,
 }
 
 /// Hashes the replica lists of all partitions in `region`. The hash depends on the order of each list,
 /// because the first replica commits the partition's Redis writes.
-fn hash_placement(layout: &Layout, region: &str) -> u64 {
+fn hash_region_placement(layout: &Layout, region: &str) -> u64 {
     let mut bytes = Vec::new();
     for regions in &layout.partitions {
         let replicas = regions.get(region).into_iter().flatten().map(|replica| replica.0);
@@ -42,31 +42,31 @@ impl Topology {
             .filter(|node| node.state != NodeState::Removed)
             .map(|node| (node.replica, node.region.clone()))
             .collect();
-        let region = node_regions.get(&local_origin.replica).cloned().unwrap_or_default();
-        let placement_hash = hash_placement(&membership.layout, &region);
+        let local_region = node_regions.get(&local_origin.replica).cloned().unwrap_or_default();
+        let region_placement_hash = hash_region_placement(&membership.layout, &local_region);
         let removed_nodes =
             membership.nodes.keys().copied().filter(|replica| !node_regions.contains_key(replica)).collect();
         Self {
             local_origin,
-            region,
+            local_region,
             node_regions,
             removed_nodes,
             layout: membership.layout.clone(),
-            placement_hash,
+            region_placement_hash,
         }
     }
 
     /// Returns the identity under which this node accepts writes: its replica ID and its current incarnation
     /// (restart number).
     #[must_use]
-    pub fn me(&self) -> Origin {
+    pub fn local_origin(&self) -> Origin {
         self.local_origin
     }
 
     /// Returns the name of this node's region.
     #[must_use]
     pub fn region(&self) -> &str {
-        &self.region
+        &self.local_region
     }
 
     /// Returns the region of `replica`, or `None` if that node is unknown or removed.
@@ -84,7 +84,7 @@ impl Topology {
     /// Returns the version of the newest layout (assignment of partitions to nodes) that this node knows.
     /// During rebalancing, that is the target layout.
     #[must_use]
-    pub fn layout_version(&self) -> u64 {
+    pub fn newest_layout_version(&self) -> u64 {
         self.layout.newest_version()
     }
 
@@ -96,8 +96,8 @@ impl Topology {
 
     /// Returns a hash of the replicas that serve each partition in this region. Changes in other regions do
     /// not affect the hash.
-    pub(super) fn placement_hash(&self) -> u64 {
-        self.placement_hash
+    pub(super) fn region_placement_hash(&self) -> u64 {
+        self.region_placement_hash
     }
 
     pub(crate) fn layout(&self) -> Arc<Layout> {
@@ -106,13 +106,13 @@ impl Topology {
 
     /// Returns the replicas that receive a partition's writes, by region.
     #[must_use]
-    pub fn replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
+    pub fn write_replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
         self.layout.write_replicas(partition)
     }
 
     /// Returns whether `replica` serves reads for the partition.
     #[must_use]
-    pub fn serves(&self, replica: ReplicaId, partition: Partition) -> bool {
+    pub fn serves_reads(&self, replica: ReplicaId, partition: Partition) -> bool {
         self.layout
             .read_replicas(partition)
             .is_some_and(|regions| regions.values().any(|replicas| replicas.contains(&replica)))
@@ -132,26 +132,26 @@ impl Topology {
     /// Returns the partitions that this node must sync before rebalancing can complete. Each is paired with
     /// the groups of replicas that its data can be copied from.
     pub(super) fn partitions_to_sync(&self) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
-        self.layout.partitions_to_sync(self.local_origin.replica, &self.region)
+        self.layout.partitions_to_sync(self.local_origin.replica, &self.local_region)
     }
 
     /// Returns the partitions that are not assigned to this node.
-    pub(super) fn unassigned_partitions(&self) -> impl Iterator<Item = Partition> {
-        self.partitions().filter(|partition| self.is_unassigned(*partition))
+    pub(super) fn partitions_not_assigned_locally(&self) -> impl Iterator<Item = Partition> {
+        self.all_partitions().filter(|partition| self.is_assigned_only_elsewhere(*partition))
     }
 
     /// Returns whether this node is not a replica of the partition, and is not becoming one through
     /// rebalancing.
-    pub(super) fn is_unassigned(&self, partition: Partition) -> bool {
+    pub(super) fn is_assigned_only_elsewhere(&self, partition: Partition) -> bool {
         let me = self.local_origin.replica;
         if sojourn_model::injected_bug!(NextLayoutIsForgotten) {
-            !self.serves(me, partition)
+            !self.serves_reads(me, partition)
         } else {
             !self.is_replica_of(me, partition)
         }
     }
 
-    pub(super) fn partitions(&self) -> impl Iterator<Item = Partition> {
+    pub(super) fn all_partitions(&self) -> impl Iterator<Item = Partition> {
         (0..self.layout.partitions.len()).filter_map(|number| u16::try_from(number).ok().map(Partition))
     }
 
@@ -159,13 +159,13 @@ impl Topology {
     /// new replicas do.
     #[must_use]
     pub fn is_replica_of(&self, replica: ReplicaId, partition: Partition) -> bool {
-        self.replicas(partition)
+        self.write_replicas(partition)
             .is_some_and(|regions| regions.values().any(|replicas| replicas.contains(&replica)))
     }
 
     /// Returns whether `replica` is another member of this node's region.
     pub(crate) fn is_neighbor(&self, replica: ReplicaId) -> bool {
-        replica != self.local_origin.replica && self.region_of(replica) == Some(&self.region)
+        replica != self.local_origin.replica && self.region_of(replica) == Some(&self.local_region)
     }
 
     /// Returns whether `replica` is known to have been removed from the cluster. Returns `false` for an
@@ -184,13 +184,13 @@ impl Topology {
 
     /// Returns the other replicas of a partition in this node's region.
     pub(super) fn neighbor_replicas(&self, partition: Partition) -> impl Iterator<Item = ReplicaId> {
-        let replicas = self.replicas(partition).and_then(|regions| regions.get(&self.region));
+        let replicas = self.write_replicas(partition).and_then(|regions| regions.get(&self.local_region));
         replicas.into_iter().flatten().copied().filter(|replica| *replica != self.local_origin.replica)
     }
 
     /// Returns the partitions that both this node and `peer` replicate, in ascending order.
     pub(super) fn shared_partitions(&self, peer: ReplicaId) -> Vec<Partition> {
-        self.partitions()
+        self.all_partitions()
             .filter(|partition| {
                 self.is_replica_of(self.local_origin.replica, *partition)
                     && self.is_replica_of(peer, *partition)
@@ -225,11 +225,11 @@ impl Topology {
         node_regions: BTreeMap<ReplicaId, String>,
         layout: Arc<Layout>,
     ) -> Self {
-        let region = node_regions[&local_origin.replica].clone();
+        let local_region = node_regions[&local_origin.replica].clone();
         Self {
-            placement_hash: hash_placement(&layout, &region),
+            region_placement_hash: hash_region_placement(&layout, &local_region),
             local_origin,
-            region,
+            local_region,
             node_regions,
             removed_nodes: BTreeSet::new(),
             layout,
@@ -242,5 +242,31 @@ impl Topology {
     #[doc(hidden)]
     pub fn holds(&self, replica: ReplicaId, partition: Partition) -> bool {
         self.is_replica_of(replica, partition)
+    }
+}
+
+impl Topology {
+    #[deprecated(note = "renamed to `local_origin`")]
+    #[doc(hidden)]
+    pub fn me(&self) -> Origin {
+        self.local_origin()
+    }
+
+    #[deprecated(note = "renamed to `newest_layout_version`")]
+    #[doc(hidden)]
+    pub fn layout_version(&self) -> u64 {
+        self.newest_layout_version()
+    }
+
+    #[deprecated(note = "renamed to `write_replicas`")]
+    #[doc(hidden)]
+    pub fn replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
+        self.write_replicas(partition)
+    }
+
+    #[deprecated(note = "renamed to `serves_reads`")]
+    #[doc(hidden)]
+    pub fn serves(&self, replica: ReplicaId, partition: Partition) -> bool {
+        self.serves_reads(replica, partition)
     }
 }

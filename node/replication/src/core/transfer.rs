@@ -4,9 +4,9 @@
 
 use sojourn_model::session::{Dot, Partition, ReplicaId};
 
-use super::{Core, Effect, EventContext};
+use super::{Effect, EventContext, ReplicationCore};
 
-impl Core {
+impl ReplicationCore {
     /// Queues a copy of each partition's records from peer `from`, whose log no longer has the entries that
     /// this node lacks.
     pub(super) fn queue_transfers(
@@ -15,10 +15,12 @@ impl Core {
         partitions: Vec<Partition>,
         context: &mut EventContext<'_>,
     ) {
-        let me = self.topology.me().replica;
+        let me = self.topology.local_origin().replica;
         for partition in partitions {
-            if self.topology.is_replica_of(me, partition) && !self.active_transfers.contains_key(&partition) {
-                self.queued_transfers.entry(partition).or_insert(from);
+            if self.topology.is_replica_of(me, partition)
+                && !self.active_transfer_sources.contains_key(&partition)
+            {
+                self.queued_transfer_sources.entry(partition).or_insert(from);
             }
         }
         self.start_queued_transfers(context);
@@ -38,22 +40,22 @@ impl Core {
         let complete = transferred_writes.is_some();
         self.record_repair_result(partition, context.local_state);
         if !sojourn_model::injected_bug!(TransferIsNotConfirmed) {
-            self.confirm_to_origins(transferred_writes.unwrap_or_default(), context);
+            self.send_write_confirmations(transferred_writes.unwrap_or_default(), context);
         }
-        if let Some(from) = self.active_transfers.remove(&partition) {
+        if let Some(from) = self.active_transfer_sources.remove(&partition) {
             self.record_sync_transfer_end(partition, from, complete);
             if complete {
-                self.start_vector_exchange(from, true, context);
+                self.start_version_vector_exchange(from, true, context);
             }
         }
         self.start_queued_transfers(context);
     }
 
     pub(super) fn start_queued_transfers(&mut self, context: &mut EventContext<'_>) {
-        while self.active_transfers.len() < self.config.transfers_max {
-            let Some((partition, from)) = self.queued_transfers.pop_first() else { return };
+        while self.active_transfer_sources.len() < self.config.transfers_max {
+            let Some((partition, from)) = self.queued_transfer_sources.pop_first() else { return };
             if self.is_connected(from) {
-                self.active_transfers.insert(partition, from);
+                self.active_transfer_sources.insert(partition, from);
                 self.record_sync_transfer_start(partition, from);
                 context.effects.push(Effect::StartTransfer { from, partition });
             } else {

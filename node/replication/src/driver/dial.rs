@@ -15,8 +15,9 @@ use sojourn_proto::replication::v1::replication_service_client::ReplicationServi
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::ReplicationContext;
+use super::hello::{PeerFeatures, PeerRejection, check_hello};
 use super::link::LinkCloseReason;
-use super::{Shared, hello};
 use crate::core::{Event, NEIGHBOR_TIMEOUT, Topology};
 
 /// How long a link to another region must stay open for the reconnect backoff to be reset.
@@ -25,26 +26,26 @@ const STABLE_LINK_DURATION: Duration = Duration::from_secs(10);
 /// Identifies a link by the peer that it connects to and the node that opened it. These decide which of two
 /// concurrent links is kept.
 #[derive(Clone, Copy, Debug)]
-pub struct LinkOrigin {
+pub struct LinkIdentity {
     /// The peer's replica ID and incarnation (a number that increases with each restart).
     pub peer: Origin,
     /// The node that dialed the link: either this node or the peer.
     pub dialer: ReplicaId,
 }
 
-impl LinkOrigin {
+impl LinkIdentity {
     /// Returns whether this new link should replace the `open` link.
     ///
     /// It always does if the peer has restarted in between. If both nodes dial concurrently, they must keep
     /// the same link, so the one dialed by the lower replica ID wins. If that link is dead, it closes after
     /// missed heartbeats, and the other node dials again.
     #[must_use]
-    pub fn replaces(self, open: Self) -> bool {
+    pub fn should_replace(self, open: Self) -> bool {
         self.peer != open.peer || self.dialer <= open.dialer
     }
 }
 
-impl Shared {
+impl ReplicationContext {
     /// Watches the membership. Passes each change to the core, and spawns one dial task for each new peer.
     pub(super) async fn watch_membership(self: Arc<Self>) {
         let mut membership = self.membership.clone();
@@ -74,7 +75,7 @@ impl Shared {
         let max_ms = self.config.reconnect_ms_max;
         let mut rng = self.env.rng.fork("replication.dial");
         let mut wait_ms = min_ms;
-        while let Some(node) = self.member(peer) {
+        while let Some(node) = self.find_member(peer) {
             let started_at = self.env.clock.monotonic();
             let end = tokio::select! {
                 () = self.shutdown_token.cancelled() => return,
@@ -84,7 +85,7 @@ impl Shared {
             // backoff sooner for them, so that a single broken connection does not inherit the backoff of an
             // earlier outage.
             let is_neighbor = self
-                .member(self.local_origin.replica)
+                .find_member(self.local_origin.replica)
                 .is_some_and(|local_node| local_node.region == node.region);
             let stable_after = if is_neighbor { NEIGHBOR_TIMEOUT } else { STABLE_LINK_DURATION };
             if self.env.clock.monotonic().saturating_sub(started_at) >= stable_after {
@@ -102,21 +103,21 @@ impl Shared {
     }
 
     /// Returns the membership entry of `peer`, or `None` if the peer is unknown or was removed.
-    pub(crate) fn member(&self, peer: ReplicaId) -> Option<Node> {
+    pub(crate) fn find_member(&self, peer: ReplicaId) -> Option<Node> {
         let membership = self.membership.borrow();
         membership.nodes.get(&peer).filter(|node| node.state != NodeState::Removed).cloned()
     }
 
     /// Returns a client for the replication service of `node`. The client connects on first use.
-    pub(crate) fn client(&self, node: &Node) -> ReplicationServiceClient<Channel> {
-        let channel = self.channels.channel(&node.address, expected_identity(node));
-        ReplicationServiceClient::new(channel).max_decoding_message_size(self.message_bytes_max())
+    pub(crate) fn replication_client(&self, node: &Node) -> ReplicationServiceClient<Channel> {
+        let channel = self.peer_channels.channel(&node.address, expected_certificate_identity(node));
+        ReplicationServiceClient::new(channel).max_decoding_message_size(self.grpc_message_bytes_max())
     }
 
     /// Dials `node` and runs the link until it ends. If the peer has already dialed a link, waits for that
     /// link to end instead.
     async fn dial_or_await_link(self: &Arc<Self>, node: &Node) -> LinkCloseReason {
-        let accepted = self.state.lock().links.get(&node.replica).map(|link| link.closed.clone());
+        let accepted = self.state.lock().links.get(&node.replica).map(|link| link.close_token.clone());
         match accepted {
             Some(closed) => closed.cancelled().await,
             None => return self.dial(node).await,
@@ -126,8 +127,8 @@ impl Shared {
 
     /// Connects to `node`, exchanges `Hello` frames, and runs the link until it ends.
     async fn dial(self: &Arc<Self>, node: &Node) -> LinkCloseReason {
-        let (mut pending_link, frames) = self.new_link(node.replica, self.local_origin.replica);
-        let mut client = self.client(node);
+        let (mut pending_link, frames) = self.new_pending_link(node.replica, self.local_origin.replica);
+        let mut client = self.replication_client(node);
         let opened = self.with_connect_timeout(async {
             let mut inbound = client.link(frames).await?.into_inner();
             let first = inbound.message().await?;
@@ -147,10 +148,10 @@ impl Shared {
         // The channel has already checked that the server's certificate has this name and region.
         let identity = PeerIdentity::Node { name: node.name.clone(), region: node.region.clone() };
         let membership = self.membership.borrow().clone();
-        pending_link.features = hello::PeerFeatures::from_first_frame(first.as_ref());
-        match hello::check_hello(&membership, self.local_origin.replica, first, &identity) {
+        pending_link.peer_features = PeerFeatures::from_first_frame(first.as_ref());
+        match check_hello(&membership, self.local_origin.replica, first, &identity) {
             Ok(peer) if peer.replica == node.replica => self.run_link(peer, pending_link, inbound).await,
-            Ok(_) => Status::from(hello::PeerRejection::Certificate(node.replica)).into(),
+            Ok(_) => Status::from(PeerRejection::Certificate(node.replica)).into(),
             Err(refusal) => Status::from(refusal).into(),
         }
     }
@@ -167,6 +168,6 @@ impl Shared {
     }
 }
 
-pub(super) fn expected_identity(node: &Node) -> PeerExpectation {
+pub(super) fn expected_certificate_identity(node: &Node) -> PeerExpectation {
     PeerExpectation::Node { name: node.name.clone(), region: node.region.clone() }
 }

@@ -6,19 +6,19 @@ use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_storage::engine::LogRange;
 
 use super::outgoing::OutgoingItem;
-use super::{DriverState, Shared};
+use super::{DriverState, ReplicationContext};
 use crate::core::{CloseReason, Effect, Event, Message};
 use crate::replica::Replica;
 
 /// An action that the replication core has requested and that needs I/O, so it runs in its own task.
 enum AsyncEffect {
     ReadLog { peer: ReplicaId, link: u64, ranges: Vec<LogRange>, bytes_max: usize },
-    Transfer { from: ReplicaId, partition: Partition },
-    ReportSynced { layout_version: u64, partitions: Vec<Partition> },
+    ReceivePartition { from: ReplicaId, partition: Partition },
+    ReportPartitionsSynced { layout_version: u64, partitions: Vec<Partition> },
     CompareRecords { partitions: Vec<Partition> },
 }
 
-impl Shared {
+impl ReplicationContext {
     /// Passes `event` to the replication core, and executes the actions that the core requests. Actions that
     /// need I/O run in their own tasks, so this method does not wait for them.
     pub(crate) fn handle_event(self: &Arc<Self>, event: Event) {
@@ -36,17 +36,17 @@ impl Shared {
                 matches!(event, Connected { .. } | Disconnected { .. } | Tick | Topology(_));
             let mut state = self.state.lock();
             let DriverState { core, rng, .. } = &mut *state;
-            let scheduled_wake_at = core.wake_at();
-            let effects = core.handle(event, now, &*self.replica, rng);
-            if core.wake_at() < scheduled_wake_at {
-                self.region.tick_rescheduled.notify_one();
+            let scheduled_wake_at = core.next_tick_at();
+            let effects = core.handle_event(event, now, &*self.local_replica, rng);
+            if core.next_tick_at() < scheduled_wake_at {
+                self.region_ownership.timer_reschedule_notifier.notify_one();
             }
             if may_change_leases {
-                self.region.publish(core.lease_state(), core.topology(), is_new_topology);
+                self.region_ownership.publish_view(core.lease_state(), core.topology(), is_new_topology);
             }
             if may_change_connectivity {
                 let connectivity = core.region_connectivity(now.monotonic);
-                self.region_connectivity.send_if_modified(|last| {
+                self.region_connectivity_sender.send_if_modified(|last| {
                     let has_changed = *last != connectivity;
                     *last = connectivity;
                     has_changed
@@ -55,12 +55,12 @@ impl Shared {
             // Execute the effects under the lock, so that each link sends messages in the order in which the
             // core produced them.
             for effect in effects {
-                async_effects.extend(state.execute_effect(effect, &*self.replica));
+                async_effects.extend(state.execute_effect(effect, &*self.local_replica));
             }
         }
-        self.peer_state_changed.notify_waiters();
+        self.peer_state_notifier.notify_waiters();
         if may_confirm {
-            self.region.writes_acked.notify_waiters();
+            self.region_ownership.write_ack_notifier.notify_waiters();
         }
         for work in async_effects {
             self.spawn_effect(work);
@@ -72,17 +72,17 @@ impl Shared {
         match effect {
             AsyncEffect::ReadLog { peer, link, ranges, bytes_max } => {
                 self.spawn("replication.read_log", async move {
-                    let page = shared.replica.read_log(&ranges, bytes_max).await;
+                    let page = shared.local_replica.read_log(&ranges, bytes_max).await;
                     shared.handle_event(Event::LogRead { peer, link, page });
                 });
             }
-            AsyncEffect::ReportSynced { layout_version, partitions } => {
-                self.spawn("replication.sync", shared.report_synced(layout_version, partitions));
+            AsyncEffect::ReportPartitionsSynced { layout_version, partitions } => {
+                self.spawn("replication.sync", shared.report_partitions_synced(layout_version, partitions));
             }
             AsyncEffect::CompareRecords { partitions } => {
-                self.spawn("replication.compare_records", shared.compare_records(partitions));
+                self.spawn("replication.compare_records", shared.compare_records_before_deletion(partitions));
             }
-            AsyncEffect::Transfer { from, partition } => {
+            AsyncEffect::ReceivePartition { from, partition } => {
                 self.spawn("replication.transfer", async move {
                     let outcome = shared.receive_partition(from, partition).await;
                     if let Err(error) = &outcome {
@@ -104,47 +104,47 @@ impl DriverState {
     /// Executes `effect` immediately, or returns it if it must run in its own task.
     fn execute_effect(&mut self, effect: Effect, replica: &dyn Replica) -> Option<AsyncEffect> {
         match effect {
-            Effect::SendEntries { to, entries, relay } => {
-                self.send(to, OutgoingItem::Entries { entries, relay })
+            Effect::SendEntries { to, entries, relay: peer_should_relay } => {
+                self.enqueue_on_link(to, OutgoingItem::Entries { entries, peer_should_relay })
             }
-            Effect::Send { to, message } => self.send(to, OutgoingItem::Message(message)),
+            Effect::Send { to, message } => self.enqueue_on_link(to, OutgoingItem::Message(message)),
             Effect::Clock(verdict) => replica.set_clock(verdict),
             Effect::SetServingDeadline { until } => replica.set_serving_deadline(until),
             Effect::RetireOrigins(floors) => floors.into_iter().for_each(|(partition, partition_floors)| {
                 replica.retire_origins(partition, partition_floors)
             }),
-            Effect::CheckDiskRollback(remembered) => replica.check_for_rollback(remembered),
-            Effect::Throttle { until } => replica.throttle_writes(until),
+            Effect::CheckDiskRollback(remembered) => replica.check_for_disk_rollback(remembered),
+            Effect::ThrottleWrites { until } => replica.throttle_writes(until),
             Effect::PassOver(gap) => replica.pass_over(gap),
             Effect::Release(partitions) => replica.release(partitions),
             Effect::CompareRecords(partitions) => return Some(AsyncEffect::CompareRecords { partitions }),
             Effect::Close { peer, reason } => self.close_link(peer, reason),
-            Effect::ReadLog { peer, link, ranges, bytes_max } => {
-                return Some(AsyncEffect::ReadLog { peer, link, ranges, bytes_max });
+            Effect::ReadLog { peer, link, missing_ranges, bytes_max } => {
+                return Some(AsyncEffect::ReadLog { peer, link, ranges: missing_ranges, bytes_max });
             }
             Effect::StartTransfer { from, partition } => {
-                return Some(AsyncEffect::Transfer { from, partition });
+                return Some(AsyncEffect::ReceivePartition { from, partition });
             }
             Effect::Synced { layout_version, partitions } => {
-                return Some(AsyncEffect::ReportSynced { layout_version, partitions });
+                return Some(AsyncEffect::ReportPartitionsSynced { layout_version, partitions });
             }
         }
         None
     }
 
-    fn send(&self, to: ReplicaId, outgoing: OutgoingItem) {
+    fn enqueue_on_link(&self, to: ReplicaId, outgoing: OutgoingItem) {
         let Some(link) = self.links.get(&to) else { return };
         // Close the link if its queue is full. Acknowledgments count the entries on a link, so none may be
         // dropped silently.
-        if link.sender.try_send(outgoing).is_err() {
-            link.closed.cancel();
+        if link.outgoing_sender.try_send(outgoing).is_err() {
+            link.close_token.cancel();
         }
     }
 
     fn close_link(&self, peer: ReplicaId, reason: CloseReason) {
         if let Some(link) = self.links.get(&peer) {
             sojourn_base::warn!(peer = %peer, ?reason, "closing a replication link");
-            link.closed.cancel();
+            link.close_token.cancel();
         }
     }
 }

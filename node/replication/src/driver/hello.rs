@@ -87,7 +87,7 @@ impl From<PeerRejection> for Status {
 /// Builds the `Caller` message that identifies node `me` to a peer. It includes the cluster ID and the
 /// version of the membership list.
 #[must_use]
-pub fn caller(membership: &Membership, me: Origin) -> pb::Caller {
+pub fn build_caller_identity(membership: &Membership, me: Origin) -> pb::Caller {
     pb::Caller {
         cluster_id: membership.cluster_id.clone(),
         replica_id: me.replica.0.into(),
@@ -98,10 +98,10 @@ pub fn caller(membership: &Membership, me: Origin) -> pb::Caller {
 
 /// Builds the `Hello` frame, which each side sends first on a new link.
 #[must_use]
-pub fn hello(membership: &Membership, me: Origin) -> pb::Frame {
+pub fn build_hello_frame(membership: &Membership, me: Origin) -> pb::Frame {
     let key = membership.keys.get(&me.replica);
     let hello = pb::Hello {
-        caller: Some(caller(membership, me)),
+        caller: Some(build_caller_identity(membership, me)),
         protocol_version: PROTOCOL_VERSION,
         key_fingerprint: key.map(|key| key.to_bytes()).unwrap_or_default().into(),
         opens_sealed_ids: true,
@@ -147,18 +147,18 @@ pub fn check_caller(
 /// The optional features that a peer's release supports, as reported in its `Hello` frame.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PeerFeatures {
-    pub(super) supports_encrypted_ids: bool,
-    pub(super) supports_generations: bool,
-    pub(super) supports_recovery: bool,
+    pub(super) supports_encrypted_session_ids: bool,
+    pub(super) supports_key_generations: bool,
+    pub(super) supports_retirement_and_reconciliation: bool,
 }
 
 impl PeerFeatures {
     pub(super) fn from_first_frame(first: Option<&pb::Frame>) -> Self {
         match first.and_then(|frame| frame.kind.as_ref()) {
             Some(pb::frame::Kind::Hello(hello)) => Self {
-                supports_encrypted_ids: hello.opens_sealed_ids,
-                supports_generations: hello.supports_generations,
-                supports_recovery: hello.supports_recovery,
+                supports_encrypted_session_ids: hello.opens_sealed_ids,
+                supports_key_generations: hello.supports_generations,
+                supports_retirement_and_reconciliation: hello.supports_recovery,
             },
             _ => Self::default(),
         }
@@ -197,6 +197,18 @@ pub fn check_hello(
 #[deprecated(note = "renamed to `PeerRejection`")]
 #[doc(hidden)]
 pub type Refusal = PeerRejection;
+
+#[deprecated(note = "renamed to `build_caller_identity`")]
+#[doc(hidden)]
+pub fn caller(membership: &Membership, me: Origin) -> pb::Caller {
+    build_caller_identity(membership, me)
+}
+
+#[deprecated(note = "renamed to `build_hello_frame`")]
+#[doc(hidden)]
+pub fn hello(membership: &Membership, me: Origin) -> pb::Frame {
+    build_hello_frame(membership, me)
+}
 
 #[cfg(test)]
 mod tests {

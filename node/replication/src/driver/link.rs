@@ -13,16 +13,17 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 use tracing::Span;
 
+use super::hello::{PeerFeatures, build_hello_frame};
 use super::outgoing::{LinkWriter, OutgoingItem, outgoing_frames};
 use super::wire::{self, InboundFrame};
-use super::{LinkOrigin, OpenLink, Shared, hello};
+use super::{LinkIdentity, OpenLink, ReplicationContext};
 use crate::batch::{self, BatchContext, BatchLimits};
 use crate::core::Event;
 use crate::incoming_batch::IncomingBatch;
 
 /// The maximum number of messages in a link's send queue. The link is closed if the queue overflows. Flow
 /// control already limits the log entries, so in practice this limits only control messages.
-const QUEUE_MESSAGES_MAX: usize = 65_536;
+const SEND_QUEUE_MESSAGES_MAX: usize = 65_536;
 
 /// The reason why a replication link was closed.
 #[derive(Debug, thiserror::Error)]
@@ -38,28 +39,28 @@ pub(super) enum LinkCloseReason {
     #[error("{0}")]
     InvalidBatch(#[from] batch::BatchError),
     #[error("cannot apply entries: {0}")]
-    ApplyFailed(#[from] crate::replica::ReplicaError),
+    ApplyEntriesFailed(#[from] crate::replica::ReplicaError),
 }
 
 /// A replication link whose handshake is still in progress. It has an outgoing stream, but the replication
 /// core does not know it yet.
 pub(super) struct PendingLink {
-    pub(super) features: hello::PeerFeatures,
+    pub(super) peer_features: PeerFeatures,
     dialer: ReplicaId,
-    sender: mpsc::Sender<OutgoingItem>,
-    closed: CancellationToken,
+    outgoing_sender: mpsc::Sender<OutgoingItem>,
+    close_token: CancellationToken,
 }
 
-impl Shared {
+impl ReplicationContext {
     /// Creates a link to peer `to` that is not yet registered. Returns the link and its stream of outgoing
     /// frames.
-    pub(super) fn new_link(
+    pub(super) fn new_pending_link(
         &self,
         to: ReplicaId,
         dialer: ReplicaId,
     ) -> (PendingLink, impl Stream<Item = pb::Frame> + Send + 'static + use<>) {
-        let (sender, queue) = mpsc::channel(QUEUE_MESSAGES_MAX);
-        let closed = self.shutdown_token.child_token();
+        let (outgoing_sender, queue) = mpsc::channel(SEND_QUEUE_MESSAGES_MAX);
+        let close_token = self.shutdown_token.child_token();
         let membership = self.membership.borrow().clone();
         let region = |replica: ReplicaId| membership.nodes.get(&replica).map(|node| node.region.as_str());
         let is_cross_region = region(to) != region(self.local_origin.replica);
@@ -71,12 +72,12 @@ impl Shared {
             batch_entries_max: self.config.batch_entries_max,
             batch_bytes_max: self.config.batch_bytes_max,
             compress_bytes_min: if is_cross_region { self.config.compress_bytes_min } else { usize::MAX },
-            sent_bytes: self.sent_bytes.clone(),
+            sent_byte_counters: self.sent_byte_counters.clone(),
             is_cross_region,
         };
-        let first = hello::hello(&membership, self.local_origin);
-        let frames = outgoing_frames(first, queue, writer, closed.clone());
-        (PendingLink { features: hello::PeerFeatures::default(), dialer, sender, closed }, frames)
+        let first = build_hello_frame(&membership, self.local_origin);
+        let frames = outgoing_frames(first, queue, writer, close_token.clone());
+        (PendingLink { peer_features: PeerFeatures::default(), dialer, outgoing_sender, close_token }, frames)
     }
 
     /// Registers the link, and processes its incoming frames until it closes.
@@ -86,8 +87,10 @@ impl Shared {
         pending_link: PendingLink,
         mut inbound: Streaming<pb::Frame>,
     ) -> LinkCloseReason {
-        let closed = pending_link.closed.clone();
-        if !pending_link.features.supports_generations && self.needs_generations.load(Ordering::Acquire) {
+        let closed = pending_link.close_token.clone();
+        if !pending_link.peer_features.supports_key_generations
+            && self.requires_key_generation_support.load(Ordering::Acquire)
+        {
             sojourn_base::error!(peer = %peer.replica, "rejected a node that cannot read data format 6; upgrade it");
             closed.cancel();
             return LinkCloseReason::ClosedLocally;
@@ -112,45 +115,49 @@ impl Shared {
     /// Adds the link to the open links, and notifies the core. Returns the new link ID, or `None` if an
     /// existing link to the peer takes precedence.
     fn register_link(self: &Arc<Self>, peer: Origin, pending_link: PendingLink) -> Option<u64> {
-        let PendingLink { features, dialer, sender, closed } = pending_link;
-        let origin = LinkOrigin { peer, dialer };
-        let lacks_lease_support = !features.supports_generations;
+        let PendingLink { peer_features, dialer, outgoing_sender, close_token } = pending_link;
+        let identity = LinkIdentity { peer, dialer };
+        let lacks_lease_support = !peer_features.supports_key_generations;
         // The core must see concurrent links in the order in which they replace each other. The state lock
         // cannot ensure that, because it is released before the events are handled.
         let _registration_guard = self.link_registration_lock.lock();
         let id = {
             let mut state = self.state.lock();
-            let open = state.links.get(&peer.replica).filter(|open| !open.closed.is_cancelled());
-            if open.is_some_and(|open| !origin.replaces(open.origin)) {
+            let open = state.links.get(&peer.replica).filter(|open| !open.close_token.is_cancelled());
+            if open.is_some_and(|open| !identity.should_replace(open.identity)) {
                 return None;
             }
-            state.peer_lacks_generations.insert(peer.replica, lacks_lease_support);
+            state.lacks_key_generation_support_by_peer.insert(peer.replica, lacks_lease_support);
             state.last_link_id += 1;
             let id = state.last_link_id;
             let link = OpenLink {
                 id,
-                origin,
-                features,
-                sender,
-                closed,
+                identity,
+                peer_features,
+                outgoing_sender,
+                close_token,
                 last_response_at: Duration::ZERO,
-                probe: None,
+                active_probe: None,
             };
             if let Some(older) = state.links.insert(peer.replica, link) {
-                older.closed.cancel();
+                older.close_token.cancel();
             }
             id
         };
-        self.handle_event(Event::PeerCapabilities {
+        self.handle_event(Event::PeerCapabilitiesReported {
             peer: peer.replica,
             lacks_lease_support,
-            supports_recovery: features.supports_recovery,
+            supports_retirement_and_reconciliation: peer_features.supports_retirement_and_reconciliation,
         });
         self.handle_event(Event::Connected { peer, link: id });
         // The peer dialed this link, which does not prove that this node can dial the peer. A probe checks
         // that.
         if dialer == peer.replica {
-            self.handle_event(Event::DialabilityChanged { peer: peer.replica, link: id, is_dialable: false });
+            self.handle_event(Event::OutboundConnectivityChanged {
+                peer: peer.replica,
+                link_id: id,
+                is_dialable: false,
+            });
             // The probe also opens the connection, so that the first lookup on this peer takes only one round
             // trip.
             self.get_or_start_probe(peer.replica, self.env.clock.monotonic());
@@ -165,10 +172,10 @@ impl Shared {
             if state.links.get(&peer).is_some_and(|link| link.id == id)
                 && let Some(link) = state.links.remove(&peer)
             {
-                link.closed.cancel();
+                link.close_token.cancel();
             }
         }
-        self.sync_reports.link_lost(peer);
+        self.membership_reporter.link_lost(peer);
         self.handle_event(Event::Disconnected { peer, link: id });
     }
 
@@ -200,7 +207,7 @@ impl Shared {
         decoder: &mut batch::Decoder,
     ) -> Result<(), LinkCloseReason> {
         let traces = std::mem::take(&mut frame.traces);
-        match wire::decode(frame)? {
+        match wire::decode_frame(frame)? {
             InboundFrame::Batch(bytes) => {
                 let limits = BatchLimits {
                     // Accept twice this node's own limits, so that a rolling restart can change the settings.
@@ -216,7 +223,7 @@ impl Shared {
             InboundFrame::Message(message) => {
                 // Record confirmations before handling the event, which wakes the tasks that wait for
                 // coverage.
-                self.acks.record_message(self.local_origin, peer.replica, &message);
+                self.confirmation_tracker.record_message(self.local_origin, peer.replica, &message);
                 self.handle_event(Event::Received { from: peer.replica, link: id, message });
                 Ok(())
             }
@@ -233,20 +240,20 @@ impl Shared {
         let incoming = IncomingBatch::new(&decoded, partition_count);
         let traced = decoded.entries.iter().filter_map(|entry| entry.trace.as_ref());
         let spans: Vec<Span> = traced.map(traces::replicated_write_span).collect();
-        let applied = self.replica.apply(decoded.entries).await?;
+        let applied = self.local_replica.apply(decoded.entries).await?;
         drop(spans);
-        let (event, dots_to_confirm) = incoming.finish(peer.replica, id, applied);
+        let (event, dots_to_confirm) = incoming.into_event_and_confirmations(peer.replica, id, applied);
         self.handle_event(event);
         if !dots_to_confirm.is_empty() {
-            self.spawn("replication.confirm", self.clone().confirm_once_synced(dots_to_confirm));
+            self.spawn("replication.confirm", self.clone().confirm_writes_after_disk_sync(dots_to_confirm));
         }
         Ok(())
     }
 
     /// Waits until the log is synced to disk, and then confirms the writes in `dots` to the nodes that
     /// accepted them. Runs in its own task, so that the link can receive more entries for the same disk sync.
-    async fn confirm_once_synced(self: Arc<Self>, dots: Vec<(Partition, Dot)>) {
-        match self.replica.synced().await {
+    async fn confirm_writes_after_disk_sync(self: Arc<Self>, dots: Vec<(Partition, Dot)>) {
+        match self.local_replica.synced().await {
             Ok(()) => self.handle_event(Event::EntriesSynced(dots)),
             Err(error) => sojourn_base::warn!(
                 %error,

@@ -27,25 +27,32 @@ use sojourn_proto::replication::v1 as pb;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-pub use dial::LinkOrigin;
-pub use hello::{PROTOCOL_VERSION, PeerRejection, caller, check_caller, check_hello, hello};
+pub use dial::LinkIdentity;
+pub use hello::{
+    PROTOCOL_VERSION, PeerRejection, build_caller_identity, build_hello_frame, check_caller, check_hello,
+};
 pub use sent_bytes::SentBytes;
 pub use service::ReplicationServer;
-pub use sync_report::complete_partition_records;
+pub use sync_report::repair_partial_records_in_partition;
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {self::hello::Refusal, self::sync_report::complete_all};
 
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::hello::{caller, hello};
+
 use self::outgoing::OutgoingItem;
-use super::acks::Acks;
+use super::acks::ConfirmationTracker;
 use super::config::ReplicationConfig;
-use super::core::{Core, Handover, PeerState, RegionConnectivity, Topology};
-use super::forward::ForwardMethod;
-use super::key_requests::{KeyHandler, KeysMethod};
-use super::region::RegionState;
-use super::replica::{Replica, SyncReports};
+use super::core::{HandoverProgress, PeerState, RegionConnectivity, ReplicationCore, Topology};
+use super::forward::ForwardRpc;
+use super::key_requests::{RedisKeyRequestHandler, RedisKeysRpc};
+use super::region::RegionOwnershipState;
+use super::replica::{MembershipReporter, Replica};
 use super::request_stream::RequestStreams;
 
 /// How often a node that is shutting down checks whether its peers have received its writes.
@@ -53,215 +60,215 @@ const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The handle to a node's replication subsystem. Dropping it stops replication.
 pub struct Replication {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) context: Arc<ReplicationContext>,
 }
 
 /// The state that all replication tasks share.
-pub(crate) struct Shared {
+pub(crate) struct ReplicationContext {
     pub(crate) local_origin: Origin,
-    pub(crate) replica: Arc<dyn Replica>,
+    pub(crate) local_replica: Arc<dyn Replica>,
     pub(crate) membership: MembershipWatch,
     pub(crate) config: ReplicationConfig,
     pub(crate) env: Environment,
-    pub(crate) acks: Acks,
+    pub(crate) confirmation_tracker: ConfirmationTracker,
     /// Notified after each event that the replication core handles, because any event may change which writes
     /// the peers are known to have.
-    pub(crate) peer_state_changed: Notify,
-    pub(crate) forward_streams: RequestStreams<ForwardMethod>,
-    pub(crate) key_request_streams: RequestStreams<KeysMethod>,
-    pub(crate) key_handler: OnceLock<Weak<dyn KeyHandler>>,
-    pub(crate) region: RegionState,
+    pub(crate) peer_state_notifier: Notify,
+    pub(crate) forwarded_request_streams: RequestStreams<ForwardRpc>,
+    pub(crate) redis_key_request_streams: RequestStreams<RedisKeysRpc>,
+    pub(crate) redis_key_request_handler: OnceLock<Weak<dyn RedisKeyRequestHandler>>,
+    pub(crate) region_ownership: RegionOwnershipState,
     /// Whether peers must support key generations, the version numbers of Redis keys that were deleted and
     /// created again. Set once the cluster stores such records, which the previous release cannot read.
-    needs_generations: AtomicBool,
-    pub(crate) broadcasts: super::broadcast::BroadcastQueues,
+    requires_key_generation_support: AtomicBool,
+    pub(crate) broadcast_queues: super::broadcast::BroadcastQueues,
     pub(crate) shutdown_token: CancellationToken,
     /// Sends flush requests to the task that pushes writes to peers. The task signals the enclosed channel
     /// once it has pushed all committed writes.
-    push_barriers: mpsc::UnboundedSender<oneshot::Sender<()>>,
-    channels: Arc<dyn PeerChannels>,
-    sync_reports: Arc<dyn SyncReports>,
+    push_barrier_sender: mpsc::UnboundedSender<oneshot::Sender<()>>,
+    peer_channels: Arc<dyn PeerChannels>,
+    membership_reporter: Arc<dyn MembershipReporter>,
     /// Whether this node is currently reporting to the membership module that it has synced its new
     /// partitions.
-    is_reporting_sync: AtomicBool,
-    pub(crate) sent_bytes: Arc<SentBytes>,
+    is_sync_report_in_progress: AtomicBool,
+    pub(crate) sent_byte_counters: Arc<SentBytes>,
     link_registration_lock: Mutex<()>,
-    region_connectivity: watch::Sender<RegionConnectivity>,
+    region_connectivity_sender: watch::Sender<RegionConnectivity>,
     pub(crate) state: Mutex<DriverState>,
 }
 
 /// The replication core and the open links, guarded by one lock.
 pub(crate) struct DriverState {
-    pub(crate) core: Core,
+    pub(crate) core: ReplicationCore,
     rng: StdRng,
     links: BTreeMap<ReplicaId, OpenLink>,
     last_link_id: u64,
     /// Whether each peer's release lacked support for key generations (version numbers of recreated Redis
     /// keys) when its link last opened. Contains every peer that has connected since this node started.
-    peer_lacks_generations: BTreeMap<ReplicaId, bool>,
+    lacks_key_generation_support_by_peer: BTreeMap<ReplicaId, bool>,
 }
 
 struct OpenLink {
     id: u64,
-    origin: LinkOrigin,
-    features: hello::PeerFeatures,
-    sender: mpsc::Sender<OutgoingItem>,
-    closed: CancellationToken,
+    identity: LinkIdentity,
+    peer_features: hello::PeerFeatures,
+    outgoing_sender: mpsc::Sender<OutgoingItem>,
+    close_token: CancellationToken,
     /// The monotonic time at which the peer last responded to a forwarded request or a health check.
     last_response_at: Duration,
-    probe: Option<probe::Probe>,
+    active_probe: Option<probe::Probe>,
 }
 
 impl Replication {
     /// Starts replication for any `Replica` implementation. Spawns the tasks that dial peers, push writes,
     /// gossip, and repair records. `config` must have passed [`ReplicationConfig::validate`].
     #[must_use]
-    pub fn start_with(
-        replica: Arc<dyn Replica>,
+    pub fn start_with_replica(
+        local_replica: Arc<dyn Replica>,
         membership: MembershipWatch,
-        channels: Arc<dyn PeerChannels>,
-        sync_reports: Arc<dyn SyncReports>,
+        peer_channels: Arc<dyn PeerChannels>,
+        membership_reporter: Arc<dyn MembershipReporter>,
         config: ReplicationConfig,
         env: Environment,
     ) -> Arc<Self> {
-        let local_origin = replica.origin();
+        let local_origin = local_replica.origin();
         let topology = Topology::new(local_origin, &membership.borrow());
         let now = env.clock.now();
-        let mut core = Core::new(config.clone(), topology, replica.clock_bounds(), now);
-        let region_connectivity = watch::Sender::new(core.region_connectivity(now.monotonic));
-        replica.set_clock(core.clock_verdict());
-        replica.set_serving_deadline(core.serving_deadline());
+        let mut core = ReplicationCore::new(config.clone(), topology, local_replica.clock_bounds(), now);
+        let region_connectivity_sender = watch::Sender::new(core.region_connectivity(now.monotonic));
+        local_replica.set_clock(core.clock_verdict());
+        local_replica.set_serving_deadline(core.serving_deadline());
         let rng = env.rng.fork("replication.core");
-        let region = RegionState::default();
-        region.publish(core.lease_state(), core.topology(), true);
+        let region_ownership = RegionOwnershipState::default();
+        region_ownership.publish_view(core.lease_state(), core.topology(), true);
         let state = DriverState {
             core,
             rng,
             links: BTreeMap::new(),
             last_link_id: 0,
-            peer_lacks_generations: BTreeMap::new(),
+            lacks_key_generation_support_by_peer: BTreeMap::new(),
         };
-        let (push_barriers, barriers) = mpsc::unbounded_channel();
-        let (broadcasts, broadcast_queue) = super::broadcast::BroadcastQueues::new();
-        let shared = Arc::new(Shared {
+        let (push_barrier_sender, barriers) = mpsc::unbounded_channel();
+        let (broadcast_queues, broadcast_queue) = super::broadcast::BroadcastQueues::new();
+        let context = Arc::new(ReplicationContext {
             local_origin,
-            replica,
+            local_replica,
             membership,
             config,
             env,
-            acks: Acks::default(),
-            peer_state_changed: Notify::new(),
-            forward_streams: RequestStreams::default(),
-            key_request_streams: RequestStreams::default(),
-            key_handler: OnceLock::new(),
-            region,
-            needs_generations: AtomicBool::new(false),
-            broadcasts,
+            confirmation_tracker: ConfirmationTracker::default(),
+            peer_state_notifier: Notify::new(),
+            forwarded_request_streams: RequestStreams::default(),
+            redis_key_request_streams: RequestStreams::default(),
+            redis_key_request_handler: OnceLock::new(),
+            region_ownership,
+            requires_key_generation_support: AtomicBool::new(false),
+            broadcast_queues,
             shutdown_token: CancellationToken::new(),
-            push_barriers,
-            channels,
-            sync_reports,
-            is_reporting_sync: AtomicBool::new(false),
-            sent_bytes: Arc::default(),
+            push_barrier_sender,
+            peer_channels,
+            membership_reporter,
+            is_sync_report_in_progress: AtomicBool::new(false),
+            sent_byte_counters: Arc::default(),
             link_registration_lock: Mutex::new(()),
-            region_connectivity,
+            region_connectivity_sender,
             state: Mutex::new(state),
         });
-        shared.spawn("replication.membership", shared.clone().watch_membership());
-        shared.spawn("replication.timer", shared.clone().run_tick_loop());
-        shared.spawn("replication.push", shared.clone().run_push_loop(barriers));
-        shared.spawn("replication.partials", shared.clone().run_partial_record_repair());
-        shared.spawn("replication.lapse", shared.clone().run_idle_expiry());
-        shared.spawn("replication.broadcast", shared.clone().send_broadcasts(broadcast_queue));
-        Arc::new(Self { shared })
+        context.spawn("replication.membership", context.clone().watch_membership());
+        context.spawn("replication.timer", context.clone().run_tick_loop());
+        context.spawn("replication.push", context.clone().run_push_loop(barriers));
+        context.spawn("replication.partials", context.clone().run_partial_record_repair());
+        context.spawn("replication.lapse", context.clone().run_idle_expiry());
+        context.spawn("replication.broadcast", context.clone().send_broadcasts(broadcast_queue));
+        Arc::new(Self { context })
     }
 
     /// Returns the replication status of every peer, as this node sees it.
     #[must_use]
-    pub fn peers(&self) -> Vec<PeerState> {
-        let now = self.shared.env.clock.monotonic();
-        self.shared.state.lock().core.peers(now, &*self.shared.replica)
+    pub fn peer_states(&self) -> Vec<PeerState> {
+        let now = self.context.env.clock.monotonic();
+        self.context.state.lock().core.peer_states(now, &*self.context.local_replica)
     }
 
     /// Returns the maximum age of the writes that this node may be missing, as
     /// [`ReplicationCore::replication_lag`] computes it.
     #[must_use]
-    pub fn lag(&self) -> Duration {
-        let now = self.shared.env.clock.monotonic();
-        self.shared.state.lock().core.replication_lag(now)
+    pub fn replication_lag(&self) -> Duration {
+        let now = self.context.env.clock.monotonic();
+        self.context.state.lock().core.replication_lag(now)
     }
 
     /// Returns the number of log entries that this node knows it is missing.
     #[must_use]
-    pub fn missing_entries(&self) -> u64 {
-        self.shared.state.lock().core.missing_entries(&*self.shared.replica)
+    pub fn missing_entry_count(&self) -> u64 {
+        self.context.state.lock().core.missing_entry_count(&*self.context.local_replica)
     }
 
     /// Returns whether every peer has reported, since this node started, that it supports key generations
     /// (version numbers of recreated Redis keys). The result stays valid while a peer is offline: it cannot
     /// be downgraded, because the previous release does not open its data directory.
-    pub fn all_support_generations(&self) -> bool {
-        let state = self.shared.state.lock();
+    pub fn all_peers_support_key_generations(&self) -> bool {
+        let state = self.context.state.lock();
         state
             .core
             .topology()
             .peers()
             .iter()
-            .all(|peer| state.peer_lacks_generations.get(peer) == Some(&false))
+            .all(|peer| state.lacks_key_generation_support_by_peer.get(peer) == Some(&false))
     }
 
     /// Rejects all future links with nodes whose release does not support key generations (version numbers of
     /// recreated Redis keys).
-    pub fn require_generations(&self) {
-        self.shared.needs_generations.store(true, Ordering::Release);
+    pub fn require_key_generation_support(&self) {
+        self.context.requires_key_generation_support.store(true, Ordering::Release);
     }
 
     /// Returns the number of partitions whose records differ from a peer's even though both nodes have
     /// received the same writes.
     #[must_use]
-    pub fn differing_partitions(&self) -> usize {
-        self.shared.state.lock().core.differing_partitions()
+    pub fn differing_partition_count(&self) -> usize {
+        self.context.state.lock().core.differing_partition_count()
     }
 
     /// Returns the handover progress of the partitions that are no longer assigned to this node.
     #[must_use]
-    pub fn handover(&self) -> Handover {
-        self.shared.state.lock().core.handover(&*self.shared.replica)
+    pub fn handover_progress(&self) -> HandoverProgress {
+        self.context.state.lock().core.handover_progress(&*self.context.local_replica)
     }
 
     /// Returns the number of partitions that rebalancing requires this node to sync, and how many of them are
     /// synced. Returns `None` if no sync is in progress.
     #[must_use]
     pub fn sync_progress(&self) -> Option<(usize, usize)> {
-        self.shared.state.lock().core.sync_progress()
+        self.context.state.lock().core.sync_progress()
     }
 
     /// Subscribes to changes in this node's connectivity to the other nodes of its region.
     #[must_use]
     pub fn watch_region_connectivity(&self) -> watch::Receiver<RegionConnectivity> {
-        self.shared.region_connectivity.subscribe()
+        self.context.region_connectivity_sender.subscribe()
     }
 
     /// Returns the bytes sent on links to other regions since startup, excluding TLS overhead.
     #[must_use]
     pub fn wan_sent_bytes_total(&self) -> u64 {
-        self.shared.sent_bytes.cross_region()
+        self.context.sent_byte_counters.cross_region_bytes()
     }
 
     /// Returns the counters of bytes sent to other nodes, by traffic type.
     #[must_use]
     pub fn sent_bytes(&self) -> &SentBytes {
-        &self.shared.sent_bytes
+        &self.context.sent_byte_counters
     }
 
     /// Waits until all connected peers have received the writes that this node has accepted so far, including
     /// those that it forwards for other regions. Call this before shutdown, so that the peers can serve those
     /// writes afterward.
     pub async fn flush_to_peers(&self) {
-        let shared = &self.shared;
+        let shared = &self.context;
         let (pushed, barrier) = oneshot::channel();
         // An error means that replication has stopped, so there is nothing to wait for.
-        if shared.push_barriers.send(pushed).is_err() || barrier.await.is_err() {
+        if shared.push_barrier_sender.send(pushed).is_err() || barrier.await.is_err() {
             return;
         }
         // Read the clock after the barrier, because a peer's lag is measured from the time at which an entry
@@ -273,7 +280,7 @@ impl Replication {
             // wait indefinitely.
             let lacks_earlier_entries =
                 |peer: &PeerState| peer.lag_entries > 0 && u128::from(peer.lag_ms) >= waited_ms;
-            if !self.peers().iter().any(|peer| peer.connected && lacks_earlier_entries(peer)) {
+            if !self.peer_states().iter().any(|peer| peer.connected && lacks_earlier_entries(peer)) {
                 return;
             }
             tokio::time::sleep(FLUSH_POLL_INTERVAL).await;
@@ -283,17 +290,17 @@ impl Replication {
     /// Closes all links and stops all replication tasks.
     #[allow(clippy::unused_async, reason = "the node's parts stop alike")]
     pub async fn shutdown(&self) {
-        self.shared.shutdown_token.cancel();
+        self.context.shutdown_token.cancel();
     }
 }
 
 impl Drop for Replication {
     fn drop(&mut self) {
-        self.shared.shutdown_token.cancel();
+        self.context.shutdown_token.cancel();
     }
 }
 
-impl Shared {
+impl ReplicationContext {
     pub(crate) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.env.spawn.spawn(name, Box::pin(task));
     }
@@ -303,12 +310,12 @@ impl Shared {
     }
 
     /// Returns the `Caller` message that identifies this node in requests to peers.
-    pub(crate) fn caller(&self) -> pb::Caller {
-        hello::caller(&self.membership(), self.local_origin)
+    pub(crate) fn caller_identity(&self) -> pb::Caller {
+        hello::build_caller_identity(&self.membership(), self.local_origin)
     }
 
     /// Returns the maximum size of a gRPC message on any replication stream, in bytes.
-    pub(crate) fn message_bytes_max(&self) -> usize {
+    pub(crate) fn grpc_message_bytes_max(&self) -> usize {
         // Allow four times the configured size, because framing adds bytes and peers may have higher limits.
         // The minimum of 4 MiB ensures that the largest record fits with any settings.
         (4 * self.config.batch_bytes_max.max(self.config.transfer_chunk_bytes_max)).max(4 << 20)
@@ -325,14 +332,22 @@ impl Shared {
 
     /// Returns whether `peer` has an open link and implements the `Reconcile` RPC, which transfers only the
     /// records that differ.
-    pub(crate) fn supports_recovery(&self, peer: ReplicaId) -> bool {
-        self.state.lock().links.get(&peer).is_some_and(|link| link.features.supports_recovery)
+    pub(crate) fn peer_supports_reconciliation(&self, peer: ReplicaId) -> bool {
+        self.state
+            .lock()
+            .links
+            .get(&peer)
+            .is_some_and(|link| link.peer_features.supports_retirement_and_reconciliation)
     }
 
     /// Returns whether `peer` has an open link and reported in its handshake that it can decrypt encrypted
     /// session IDs.
-    pub(crate) fn supports_encrypted_ids(&self, peer: ReplicaId) -> bool {
-        self.state.lock().links.get(&peer).is_some_and(|link| link.features.supports_encrypted_ids)
+    pub(crate) fn peer_supports_encrypted_session_ids(&self, peer: ReplicaId) -> bool {
+        self.state
+            .lock()
+            .links
+            .get(&peer)
+            .is_some_and(|link| link.peer_features.supports_encrypted_session_ids)
     }
 }
 
@@ -347,6 +362,39 @@ impl Replication {
     #[doc(hidden)]
     pub async fn handed_over(&self) {
         self.flush_to_peers().await
+    }
+}
+
+impl Replication {
+    #[deprecated(note = "renamed to `start_with_replica`")]
+    #[doc(hidden)]
+    pub fn start_with(
+        local_replica: Arc<dyn Replica>,
+        membership: MembershipWatch,
+        peer_channels: Arc<dyn PeerChannels>,
+        membership_reporter: Arc<dyn MembershipReporter>,
+        config: ReplicationConfig,
+        env: Environment,
+    ) -> Arc<Self> {
+        Self::start_with_replica(local_replica, membership, peer_channels, membership_reporter, config, env)
+    }
+
+    #[deprecated(note = "renamed to `peer_states`")]
+    #[doc(hidden)]
+    pub fn peers(&self) -> Vec<PeerState> {
+        self.peer_states()
+    }
+
+    #[deprecated(note = "renamed to `differing_partition_count`")]
+    #[doc(hidden)]
+    pub fn differing_partitions(&self) -> usize {
+        self.differing_partition_count()
+    }
+
+    #[deprecated(note = "renamed to `handover_progress`")]
+    #[doc(hidden)]
+    pub fn handover(&self) -> HandoverProgress {
+        self.handover_progress()
     }
 }
 

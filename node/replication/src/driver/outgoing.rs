@@ -16,7 +16,7 @@ use crate::core::Message;
 
 /// An item in a link's send queue: either log entries or a protocol message.
 pub(super) enum OutgoingItem {
-    Entries { entries: Vec<Arc<LogEntry>>, relay: bool },
+    Entries { entries: Vec<Arc<LogEntry>>, peer_should_relay: bool },
     Message(Message),
 }
 
@@ -26,7 +26,7 @@ pub(super) struct LinkWriter {
     pub(super) batch_entries_max: usize,
     pub(super) batch_bytes_max: usize,
     pub(super) compress_bytes_min: usize,
-    pub(super) sent_bytes: Arc<SentBytes>,
+    pub(super) sent_byte_counters: Arc<SentBytes>,
     /// Whether the peer is in another region.
     pub(super) is_cross_region: bool,
 }
@@ -34,9 +34,9 @@ pub(super) struct LinkWriter {
 struct FrameStreamState {
     queue: mpsc::Receiver<OutgoingItem>,
     /// An item that was dequeued but could not join the previous batch. It is sent next.
-    carried_over: Option<OutgoingItem>,
+    carried_over_item: Option<OutgoingItem>,
     writer: LinkWriter,
-    closed: CancellationToken,
+    close_token: CancellationToken,
 }
 
 /// Returns the stream of a link's outgoing frames, starting with `first`. The stream ends when the link is
@@ -45,12 +45,12 @@ pub(super) fn outgoing_frames(
     first: pb::Frame,
     queue: mpsc::Receiver<OutgoingItem>,
     writer: LinkWriter,
-    closed: CancellationToken,
+    close_token: CancellationToken,
 ) -> impl Stream<Item = pb::Frame> + Send + 'static {
-    let state = FrameStreamState { queue, carried_over: None, writer, closed };
+    let state = FrameStreamState { queue, carried_over_item: None, writer, close_token };
     let rest = futures::stream::unfold(state, |mut state| async move {
         let frame = state.next_frame().await?;
-        state.writer.sent_bytes.add_frame(&frame, state.writer.is_cross_region);
+        state.writer.sent_byte_counters.record_sent_frame(&frame, state.writer.is_cross_region);
         Some((frame, state))
     });
     futures::StreamExt::chain(futures::stream::iter([first]), rest)
@@ -58,16 +58,18 @@ pub(super) fn outgoing_frames(
 
 impl FrameStreamState {
     async fn next_frame(&mut self) -> Option<pb::Frame> {
-        let outgoing = match self.carried_over.take() {
+        let outgoing = match self.carried_over_item.take() {
             Some(next) => next,
             None => tokio::select! {
-                () = self.closed.cancelled() => return None,
+                () = self.close_token.cancelled() => return None,
                 outgoing = self.queue.recv() => outgoing?,
             },
         };
         Some(match outgoing {
-            OutgoingItem::Message(message) => wire::encode(message),
-            OutgoingItem::Entries { entries, relay } => self.build_batch_frame(entries, relay),
+            OutgoingItem::Message(message) => wire::encode_message(message),
+            OutgoingItem::Entries { entries, peer_should_relay } => {
+                self.build_batch_frame(entries, peer_should_relay)
+            }
         })
     }
 
@@ -79,7 +81,7 @@ impl FrameStreamState {
         let mut bytes = estimate_bytes(&entries);
         while let Ok(outgoing) = self.queue.try_recv() {
             match outgoing {
-                OutgoingItem::Entries { entries: more_entries, relay: other_relay }
+                OutgoingItem::Entries { entries: more_entries, peer_should_relay: other_relay }
                     if other_relay == relay
                         && bytes + estimate_bytes(&more_entries) <= self.writer.batch_bytes_max
                         && entries.len() + more_entries.len() <= self.writer.batch_entries_max =>
@@ -90,13 +92,13 @@ impl FrameStreamState {
                 other => {
                     // Stop at the first item that cannot join the batch, which preserves the order of the
                     // queue.
-                    self.carried_over = Some(other);
+                    self.carried_over_item = Some(other);
                     break;
                 }
             }
         }
         let compress_bytes_min = self.writer.compress_bytes_min;
         let bytes = self.writer.encoder.encode(&entries, relay, compress_bytes_min);
-        wire::batch_frame(bytes.into(), &entries)
+        wire::build_batch_frame(bytes.into(), &entries)
     }
 }

@@ -12,34 +12,34 @@ use sojourn_membership::Node;
 use sojourn_model::session::ReplicaId;
 use tokio_util::sync::CancellationToken;
 
-use super::dial::expected_identity;
-use super::{Replication, Shared};
+use super::dial::expected_certificate_identity;
+use super::{Replication, ReplicationContext};
 use crate::core::Event;
 use crate::fetch::{FetchError, FetchScope};
-use crate::reachability::UNRESPONSIVE_WAIT_MAX;
+use crate::reachability::UNRESPONSIVE_PEER_WAIT_MAX;
 
 /// How long a node of the same region may be silent before it must pass a health check to receive forwarded
 /// requests. If that node freezes, only the writes forwarded within this time can hang.
-const NEIGHBOR_SILENCE_MAX: Duration = Duration::from_millis(20);
+const NEIGHBOR_SILENCE_BEFORE_PROBE_MAX: Duration = Duration::from_millis(20);
 
 /// The initial backoff between health checks of a peer. It is short because a starting peer connects just
 /// before it accepts requests, so an early failure soon clears.
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
+const INITIAL_PROBE_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The state of an in-progress health check, which tests whether a connected peer responds to requests.
 #[derive(Clone)]
 pub(crate) struct Probe {
     /// The monotonic time since which this node has been waiting for a response from the peer.
     waiting_since: Duration,
-    pub(super) has_failed: bool,
-    succeeded: CancellationToken,
+    pub(super) has_failed_attempt: bool,
+    success_token: CancellationToken,
 }
 
 impl Replication {
     /// Returns whether `peer` has an open link and is responding. If the peer has been silent, sends it a
     /// health check and waits at most [`Self::suspicion_timeout`] for the response.
     pub async fn is_responsive(&self, peer: ReplicaId) -> bool {
-        let shared = &self.shared;
+        let shared = &self.context;
         let now = shared.env.clock.monotonic();
         {
             let state = shared.state.lock();
@@ -47,45 +47,45 @@ impl Replication {
             // A probe would double the latency of a cross-region request, so probe such a peer only after a
             // missed heartbeat.
             let silence_max = match state.core.topology().is_neighbor(peer) {
-                true => NEIGHBOR_SILENCE_MAX,
-                false => Duration::from_millis(shared.config.heartbeat_ms) + UNRESPONSIVE_WAIT_MAX,
+                true => NEIGHBOR_SILENCE_BEFORE_PROBE_MAX,
+                false => Duration::from_millis(shared.config.heartbeat_ms) + UNRESPONSIVE_PEER_WAIT_MAX,
             };
             let last_seen_at =
                 link.last_response_at.max(state.core.last_message_at(peer).unwrap_or_default());
-            if link.probe.is_none() && now.saturating_sub(last_seen_at) <= silence_max {
+            if link.active_probe.is_none() && now.saturating_sub(last_seen_at) <= silence_max {
                 return true;
             }
         }
         let Some(probe) = shared.get_or_start_probe(peer, now) else { return false };
         // The timeout runs from the start of the probe, so later requests do not each wait for the full time.
         let time_left = (probe.waiting_since + self.suspicion_timeout(peer)).saturating_sub(now);
-        tokio::time::timeout(time_left, probe.succeeded.cancelled()).await.is_ok()
+        tokio::time::timeout(time_left, probe.success_token.cancelled()).await.is_ok()
     }
 
     /// Marks `peer` as possibly down until it passes a health check. Call this after the peer has left a
     /// request unanswered for [`Self::suspicion_timeout`].
-    pub fn mark_suspect(&self, peer: ReplicaId) {
+    pub fn mark_suspected_down(&self, peer: ReplicaId) {
         // Backdate the probe, so that the peer counts as suspect immediately.
-        let since = self.shared.env.clock.monotonic().saturating_sub(self.suspicion_timeout(peer));
-        self.shared.get_or_start_probe(peer, since);
+        let since = self.context.env.clock.monotonic().saturating_sub(self.suspicion_timeout(peer));
+        self.context.get_or_start_probe(peer, since);
     }
 
     /// Returns whether `peer` has failed to respond for longer than [`Self::suspicion_timeout`].
-    pub fn is_suspect(&self, peer: ReplicaId) -> bool {
+    pub fn is_suspected_down(&self, peer: ReplicaId) -> bool {
         let since = self
-            .shared
+            .context
             .state
             .lock()
             .links
             .get(&peer)
-            .and_then(|link| Some(link.probe.as_ref()?.waiting_since));
-        since.is_some_and(|since| self.shared.env.clock.monotonic() >= since + self.suspicion_timeout(peer))
+            .and_then(|link| Some(link.active_probe.as_ref()?.waiting_since));
+        since.is_some_and(|since| self.context.env.clock.monotonic() >= since + self.suspicion_timeout(peer))
     }
 }
 
-impl Shared {
+impl ReplicationContext {
     /// Records the current time as the last time at which `peer` responded.
-    pub(crate) fn record_response_time(&self, peer: ReplicaId) {
+    pub(crate) fn record_peer_responded(&self, peer: ReplicaId) {
         let now = self.env.clock.monotonic();
         if let Some(link) = self.state.lock().links.get_mut(&peer) {
             link.last_response_at = now;
@@ -96,15 +96,18 @@ impl Shared {
     /// failing a health check.
     pub(crate) fn is_reachable(&self, peer: ReplicaId) -> bool {
         let state = self.state.lock();
-        state.links.get(&peer).is_some_and(|link| link.probe.as_ref().is_none_or(|probe| !probe.has_failed))
+        state
+            .links
+            .get(&peer)
+            .is_some_and(|link| link.active_probe.as_ref().is_none_or(|probe| !probe.has_failed_attempt))
     }
 
     /// Drops the cached connection to `node` and closes the request streams to it. A connection from before a
     /// network partition, and its streams, can appear open long after the partition heals.
     pub(super) fn reset_connection(&self, node: &Node) {
-        self.channels.forget(&node.address, &expected_identity(node));
-        self.forward_streams.close(node.replica);
-        self.key_request_streams.close(node.replica);
+        self.peer_channels.forget(&node.address, &expected_certificate_identity(node));
+        self.forwarded_request_streams.close_stream(node.replica);
+        self.redis_key_request_streams.close_stream(node.replica);
     }
 
     /// Returns the in-progress health check of `peer`, or starts a new one. Returns `None` if the peer has no
@@ -116,43 +119,46 @@ impl Shared {
     ) -> Option<Probe> {
         let mut state = self.state.lock();
         let link = state.links.get_mut(&peer)?;
-        if link.probe.is_none() {
-            link.probe =
-                Some(Probe { waiting_since, has_failed: false, succeeded: CancellationToken::new() });
+        if link.active_probe.is_none() {
+            link.active_probe = Some(Probe {
+                waiting_since,
+                has_failed_attempt: false,
+                success_token: CancellationToken::new(),
+            });
             let probing =
-                link.closed.clone().run_until_cancelled_owned(self.clone().run_probe(peer, link.id));
+                link.close_token.clone().run_until_cancelled_owned(self.clone().run_probe(peer, link.id));
             self.spawn("replication.probe", async move {
                 probing.await;
             });
         }
-        link.probe.clone()
+        link.active_probe.clone()
     }
 
     /// Checks the health of `peer` by sending it fetch requests without keys, with exponential backoff, until
     /// one succeeds.
-    async fn run_probe(self: Arc<Self>, peer: ReplicaId, link: u64) {
-        let mut retry_delay = RETRY_DELAY_MIN;
-        while let Err(error) = self.fetch_from(peer, &[], FetchScope::State).await {
+    async fn run_probe(self: Arc<Self>, peer: ReplicaId, link_id: u64) {
+        let mut retry_delay = INITIAL_PROBE_RETRY_DELAY;
+        while let Err(error) = self.fetch_from_replica(peer, &[], FetchScope::State).await {
             sojourn_base::debug!(%peer, %error, "a connected peer is not responding to requests");
             // Compare the link IDs, because a newer link to the peer has its own probe.
-            if let Some(open) = self.state.lock().links.get_mut(&peer).filter(|open| open.id == link) {
-                open.probe.iter_mut().for_each(|probe| probe.has_failed = true);
+            if let Some(open) = self.state.lock().links.get_mut(&peer).filter(|open| open.id == link_id) {
+                open.active_probe.iter_mut().for_each(|probe| probe.has_failed_attempt = true);
             }
-            if let (FetchError::Slow(_), Some(node)) = (error, self.member(peer)) {
+            if let (FetchError::Slow(_), Some(node)) = (error, self.find_member(peer)) {
                 self.reset_connection(&node);
             }
             tokio::time::sleep(retry_delay).await;
             retry_delay = (retry_delay * 2).min(Duration::from_millis(self.config.reconnect_ms_max));
         }
-        self.record_response_time(peer);
+        self.record_peer_responded(peer);
         let probe = self
             .state
             .lock()
             .links
             .get_mut(&peer)
-            .filter(|open| open.id == link)
-            .and_then(|open| open.probe.take());
-        probe.iter().for_each(|probe| probe.succeeded.cancel());
-        self.handle_event(Event::DialabilityChanged { peer, link, is_dialable: true });
+            .filter(|open| open.id == link_id)
+            .and_then(|open| open.active_probe.take());
+        probe.iter().for_each(|probe| probe.success_token.cancel());
+        self.handle_event(Event::OutboundConnectivityChanged { peer, link_id, is_dialable: true });
     }
 }

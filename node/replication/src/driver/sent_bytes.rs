@@ -12,51 +12,71 @@ pub(super) const FRAMING_BYTES: u64 = 5 + 9;
 /// The bytes sent to other nodes since startup, by traffic type and excluding TLS overhead.
 #[derive(Debug, Default)]
 pub struct SentBytes {
-    writes: AtomicU64,
-    gossip: AtomicU64,
-    repair: AtomicU64,
+    write_bytes: AtomicU64,
+    gossip_bytes: AtomicU64,
+    repair_bytes: AtomicU64,
     /// The bytes of replicated writes and control messages that were sent to other regions.
-    cross_region: AtomicU64,
+    cross_region_bytes: AtomicU64,
 }
 
 impl SentBytes {
     /// Returns the bytes sent to replicate writes: log entries, acknowledgments of receipt, and confirmations
     /// of disk syncs.
     #[must_use]
-    pub fn writes(&self) -> u64 {
-        self.writes.load(Ordering::Relaxed)
+    pub fn write_bytes(&self) -> u64 {
+        self.write_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the bytes sent for heartbeats, version vectors, record hashes and other control messages.
     #[must_use]
-    pub fn gossip(&self) -> u64 {
-        self.gossip.load(Ordering::Relaxed)
+    pub fn gossip_bytes(&self) -> u64 {
+        self.gossip_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the bytes sent to fetch records and to copy partitions, including the summaries that replicas
     /// exchange to find differing records.
     #[must_use]
-    pub fn repair(&self) -> u64 {
-        self.repair.load(Ordering::Relaxed)
+    pub fn repair_bytes(&self) -> u64 {
+        self.repair_bytes.load(Ordering::Relaxed)
     }
 
-    pub(super) fn cross_region(&self) -> u64 {
-        self.cross_region.load(Ordering::Relaxed)
+    pub(super) fn cross_region_bytes(&self) -> u64 {
+        self.cross_region_bytes.load(Ordering::Relaxed)
     }
 
-    pub(super) fn add_frame(&self, frame: &pb::Frame, is_cross_region: bool) {
+    pub(super) fn record_sent_frame(&self, frame: &pb::Frame, is_cross_region: bool) {
         let bytes = frame.encoded_len() as u64 + FRAMING_BYTES;
         let kind = match &frame.kind {
-            Some(Kind::Batch(_) | Kind::BatchAck(_) | Kind::Applied(_)) => &self.writes,
-            _ => &self.gossip,
+            Some(Kind::Batch(_) | Kind::BatchAck(_) | Kind::Applied(_)) => &self.write_bytes,
+            _ => &self.gossip_bytes,
         };
         kind.fetch_add(bytes, Ordering::Relaxed);
         if is_cross_region {
-            self.cross_region.fetch_add(bytes, Ordering::Relaxed);
+            self.cross_region_bytes.fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
-    pub(crate) fn add_repair_message(&self, message: &impl Message) {
-        self.repair.fetch_add(message.encoded_len() as u64 + FRAMING_BYTES, Ordering::Relaxed);
+    pub(crate) fn record_sent_repair_message(&self, message: &impl Message) {
+        self.repair_bytes.fetch_add(message.encoded_len() as u64 + FRAMING_BYTES, Ordering::Relaxed);
+    }
+}
+
+impl SentBytes {
+    #[deprecated(note = "renamed to `write_bytes`")]
+    #[doc(hidden)]
+    pub fn writes(&self) -> u64 {
+        self.write_bytes()
+    }
+
+    #[deprecated(note = "renamed to `gossip_bytes`")]
+    #[doc(hidden)]
+    pub fn gossip(&self) -> u64 {
+        self.gossip_bytes()
+    }
+
+    #[deprecated(note = "renamed to `repair_bytes`")]
+    #[doc(hidden)]
+    pub fn repair(&self) -> u64 {
+        self.repair_bytes()
     }
 }

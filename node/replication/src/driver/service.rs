@@ -15,17 +15,17 @@ use sojourn_proto::session::v1::{PipelineRequest, PipelineResponse};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::hello::{self, PeerRejection, check_caller, check_hello};
-use super::{Replication, Shared};
+use super::{Replication, ReplicationContext};
 use crate::fetch::{self, FetchScope};
 use crate::forward::ForwardHandler;
-use crate::transfer::TransferOut;
+use crate::transfer::OutgoingTransfer;
 
 /// The tonic server for the replication service.
 pub type ReplicationServer = ReplicationServiceServer<Service>;
 
 /// The request handlers behind [`ReplicationServer`].
 pub struct Service {
-    shared: Arc<Shared>,
+    context: Arc<ReplicationContext>,
     forward_handler: Arc<dyn ForwardHandler>,
 }
 
@@ -35,9 +35,10 @@ impl Replication {
     /// Creates the gRPC service for other nodes. `forward_handler` handles the client requests that they
     /// forward.
     #[must_use]
-    pub fn service(&self, forward_handler: Arc<dyn ForwardHandler>) -> ReplicationServer {
-        let service = Service { shared: self.shared.clone(), forward_handler };
-        ReplicationServiceServer::new(service).max_decoding_message_size(self.shared.message_bytes_max())
+    pub fn grpc_service(&self, forward_handler: Arc<dyn ForwardHandler>) -> ReplicationServer {
+        let service = Service { context: self.context.clone(), forward_handler };
+        ReplicationServiceServer::new(service)
+            .max_decoding_message_size(self.context.grpc_message_bytes_max())
     }
 }
 
@@ -52,18 +53,18 @@ impl Service {
         caller: Option<&pb::Caller>,
         identity: &PeerIdentity,
     ) -> Result<Origin, PeerRejection> {
-        check_caller(&self.shared.membership(), self.shared.local_origin.replica, caller, identity)
+        check_caller(&self.context.membership(), self.context.local_origin.replica, caller, identity)
     }
 
     /// Authorizes the caller, validates the partition number, and starts an outgoing transfer.
-    fn begin_transfer(
+    fn begin_outgoing_transfer(
         &self,
         caller: Option<&pb::Caller>,
         identity: &PeerIdentity,
         partition: u32,
-    ) -> Result<TransferOut, Status> {
+    ) -> Result<OutgoingTransfer, Status> {
         let peer = self.authorize_caller(caller, identity)?;
-        let partition_count = self.shared.membership().layout.partitions.len();
+        let partition_count = self.context.membership().layout.partitions.len();
         let number = u16::try_from(partition).ok().filter(|number| usize::from(*number) < partition_count);
         let partition = number.map(Partition).ok_or_else(|| {
             Status::invalid_argument(format!(
@@ -72,10 +73,10 @@ impl Service {
             ))
         })?;
         sojourn_base::info!(peer = %peer.replica, partition = partition.0, "transferring a partition");
-        Ok(TransferOut::new(
-            self.shared.replica.clone(),
+        Ok(OutgoingTransfer::new(
+            self.context.local_replica.clone(),
             partition,
-            self.shared.config.transfer_chunk_bytes_max,
+            self.context.config.transfer_chunk_bytes_max,
         ))
     }
 
@@ -87,7 +88,7 @@ impl Service {
                 "only nodes may forward requests, and {identity} is not a node"
             )));
         };
-        let membership = self.shared.membership();
+        let membership = self.context.membership();
         let mut matching_nodes =
             membership.nodes.values().filter(|node| node.name == *name && node.region == *region);
         // A removed node can have the same name and region as the node that replaced it.
@@ -108,7 +109,7 @@ impl ReplicationService for Service {
         request: Request<Streaming<pb::Frame>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
         let identity = peer_identity(&request)?;
-        let shared = self.shared.clone();
+        let shared = self.context.clone();
         let mut inbound = request.into_inner();
         let first = shared.with_connect_timeout(inbound.message()).await?;
         let features = hello::PeerFeatures::from_first_frame(first.as_ref());
@@ -120,8 +121,8 @@ impl ReplicationService for Service {
                 }
                 _ => sojourn_base::warn!(caller = %identity, %refusal, "rejected a replication link"),
             })?;
-        let (mut pending_link, frames) = shared.new_link(peer.replica, peer.replica);
-        pending_link.features = features;
+        let (mut pending_link, frames) = shared.new_pending_link(peer.replica, peer.replica);
+        pending_link.peer_features = features;
         let task_shared = shared.clone();
         shared.spawn("replication.link", async move {
             task_shared.run_link(peer, pending_link, inbound).await;
@@ -133,22 +134,26 @@ impl ReplicationService for Service {
         let identity = peer_identity(&request)?;
         let pb::FetchRequest { caller, keys, heads } = request.into_inner();
         self.authorize_caller(caller.as_ref(), &identity)?;
-        if keys.len() > fetch::FETCH_KEYS_MAX {
-            let message =
-                format!("the request has {} keys, but the limit is {}", keys.len(), fetch::FETCH_KEYS_MAX);
+        if keys.len() > fetch::KEYS_PER_FETCH_MAX {
+            let message = format!(
+                "the request has {} keys, but the limit is {}",
+                keys.len(),
+                fetch::KEYS_PER_FETCH_MAX
+            );
             return Err(Status::invalid_argument(message));
         }
         let keys = keys.into_iter().map(|key| <[u8; 16]>::try_from(&key[..]).map(Key).map_err(|_| key.len()));
         let keys: Vec<Key> = keys.collect::<Result<_, _>>().map_err(|length| {
             Status::invalid_argument(format!("a key is {length} bytes long instead of 16"))
         })?;
-        let shared = &self.shared;
-        let bytes_max = shared.message_bytes_max() / 2;
+        let shared = &self.context;
+        let bytes_max = shared.grpc_message_bytes_max() / 2;
         let scope = if heads { FetchScope::Head } else { FetchScope::State };
         let answer =
-            fetch::serve_fetch_request(&*shared.replica, &shared.membership, keys, scope, bytes_max).await;
+            fetch::serve_fetch_request(&*shared.local_replica, &shared.membership, keys, scope, bytes_max)
+                .await;
         let answer = answer.map_err(|error| Status::unavailable(error.to_string()))?;
-        shared.sent_bytes.add_repair_message(&answer);
+        shared.sent_byte_counters.record_sent_repair_message(&answer);
         Ok(Response::new(answer))
     }
 
@@ -160,8 +165,8 @@ impl ReplicationService for Service {
     ) -> Result<Response<Self::TransferStream>, Status> {
         let identity = peer_identity(&request)?;
         let pb::TransferRequest { caller, partition } = request.into_inner();
-        let outgoing = self.begin_transfer(caller.as_ref(), &identity, partition)?;
-        Ok(Response::new(Box::pin(self.shared.outgoing_chunks(outgoing, None))))
+        let outgoing = self.begin_outgoing_transfer(caller.as_ref(), &identity, partition)?;
+        Ok(Response::new(Box::pin(self.context.outgoing_chunks(outgoing, None))))
     }
 
     type ReconcileStream = ResponseStream<pb::TransferChunk>;
@@ -172,10 +177,12 @@ impl ReplicationService for Service {
     ) -> Result<Response<Self::ReconcileStream>, Status> {
         let identity = peer_identity(&request)?;
         let mut requests = request.into_inner();
-        let first = self.shared.with_connect_timeout(requests.message()).await?.unwrap_or_default();
-        let mut outgoing = self.begin_transfer(first.caller.as_ref(), &identity, first.partition)?;
-        outgoing.handle_request(&first).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Response::new(Box::pin(self.shared.outgoing_chunks(outgoing, Some(requests)))))
+        let first = self.context.with_connect_timeout(requests.message()).await?.unwrap_or_default();
+        let mut outgoing = self.begin_outgoing_transfer(first.caller.as_ref(), &identity, first.partition)?;
+        outgoing
+            .handle_reconcile_request(&first)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        Ok(Response::new(Box::pin(self.context.outgoing_chunks(outgoing, Some(requests)))))
     }
 
     type ForwardStream = ResponseStream<PipelineResponse>;
@@ -186,7 +193,7 @@ impl ReplicationService for Service {
     ) -> Result<Response<Self::ForwardStream>, Status> {
         let identity = peer_identity(&request)?;
         let caller = self.authorize_certificate(&identity)?;
-        let opens_sealed_ids = self.shared.supports_encrypted_ids(caller);
+        let opens_sealed_ids = self.context.peer_supports_encrypted_session_ids(caller);
         Ok(Response::new(self.forward_handler.answer(request.into_inner().boxed(), opens_sealed_ids)))
     }
     type KeysStream = ResponseStream<pb::KeyResponses>;
@@ -196,7 +203,7 @@ impl ReplicationService for Service {
         request: Request<Streaming<pb::KeyRequests>>,
     ) -> Result<Response<Self::KeysStream>, Status> {
         self.authorize_certificate(&peer_identity(&request)?)?;
-        Ok(Response::new(self.shared.serve_key_requests(request.into_inner())?))
+        Ok(Response::new(self.context.serve_redis_key_requests(request.into_inner())?))
     }
 
     async fn broadcast(
@@ -206,7 +213,15 @@ impl ReplicationService for Service {
         let identity = peer_identity(&request)?;
         let request = request.into_inner();
         self.authorize_caller(request.caller.as_ref(), &identity)?;
-        self.shared.broadcasts.deliver_incoming(request);
+        self.context.broadcast_queues.deliver_to_local_subscribers(request);
         Ok(Response::new(pb::BroadcastResponse {}))
+    }
+}
+
+impl Replication {
+    #[deprecated(note = "renamed to `grpc_service`")]
+    #[doc(hidden)]
+    pub fn service(&self, forward_handler: Arc<dyn ForwardHandler>) -> ReplicationServer {
+        self.grpc_service(forward_handler)
     }
 }

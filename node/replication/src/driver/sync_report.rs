@@ -8,7 +8,7 @@ use sojourn_membership::Membership;
 use sojourn_model::placement::majority;
 use sojourn_model::session::{Key, Partition, ReplicaId};
 
-use super::Shared;
+use super::ReplicationContext;
 use crate::fetch::PARTIAL_RECORDS_PER_FETCH_MAX;
 use crate::replica::Replica;
 
@@ -16,16 +16,20 @@ use crate::replica::Replica;
 /// finished sync. The rest wait for the next attempt.
 const PARTIAL_RECORDS_PER_ATTEMPT_MAX: usize = 1_024;
 
-impl Shared {
+impl ReplicationContext {
     /// Fetches the missing data of incomplete records in `partitions`, makes all data durable, and reports to
     /// the membership module that this node has synced for `layout_version`. After a failure, the replication
     /// core requests another attempt later.
-    pub(super) async fn report_synced(self: Arc<Self>, layout_version: u64, partitions: Vec<Partition>) {
+    pub(super) async fn report_partitions_synced(
+        self: Arc<Self>,
+        layout_version: u64,
+        partitions: Vec<Partition>,
+    ) {
         // Only one attempt runs at a time. Skipping is safe, because the core repeats its request.
-        if self.is_reporting_sync.swap(true, Ordering::AcqRel) {
+        if self.is_sync_report_in_progress.swap(true, Ordering::AcqRel) {
             return;
         }
-        match self.try_report_synced(layout_version, &partitions).await {
+        match self.try_report_partitions_synced(layout_version, &partitions).await {
             Ok(()) => {
                 sojourn_base::info!(
                     layout_version,
@@ -37,14 +41,18 @@ impl Shared {
                 sojourn_base::info!(layout_version, reason, "cannot report the new layout as synced yet")
             }
         }
-        self.is_reporting_sync.store(false, Ordering::Release);
+        self.is_sync_report_in_progress.store(false, Ordering::Release);
     }
 
-    async fn try_report_synced(&self, layout_version: u64, partitions: &[Partition]) -> Result<(), String> {
+    async fn try_report_partitions_synced(
+        &self,
+        layout_version: u64,
+        partitions: &[Partition],
+    ) -> Result<(), String> {
         for partition in partitions {
             let complete = |keys| self.fetch_missing_records(*partition, keys);
-            complete_partition_records(
-                &*self.replica,
+            repair_partial_records_in_partition(
+                &*self.local_replica,
                 &self.membership(),
                 self.local_origin.replica,
                 *partition,
@@ -53,8 +61,8 @@ impl Shared {
             .await?;
         }
         // Persist before reporting, because the report allows the next layout to serve from this node's copy.
-        self.replica.persist().await.map_err(|error| error.to_string())?;
-        self.sync_reports.report_synced(layout_version).await.map_err(|error| error.to_string())
+        self.local_replica.persist().await.map_err(|error| error.to_string())?;
+        self.membership_reporter.report_synced(layout_version).await.map_err(|error| error.to_string())
     }
 }
 
@@ -66,7 +74,7 @@ impl Shared {
 ///
 /// # Errors
 /// Returns the reason why `me` cannot serve the partition yet.
-pub async fn complete_partition_records<Completed: Future<Output = (Vec<Key>, Vec<ReplicaId>)>>(
+pub async fn repair_partial_records_in_partition<Completed: Future<Output = (Vec<Key>, Vec<ReplicaId>)>>(
     replica: &dyn Replica,
     membership: &Membership,
     me: ReplicaId,
@@ -81,7 +89,9 @@ pub async fn complete_partition_records<Completed: Future<Output = (Vec<Key>, Ve
         }
     }
     // A list of the maximum length may be truncated, so there may be partial records that were not tried.
-    if partials.len() < PARTIAL_RECORDS_PER_ATTEMPT_MAX || are_all_completed(replica, partition, &partials) {
+    if partials.len() < PARTIAL_RECORDS_PER_ATTEMPT_MAX
+        || are_partial_records_repaired(replica, partition, &partials)
+    {
         return Ok(());
     }
     Err(format!("{partition:?} has too many incomplete records"))
@@ -89,7 +99,7 @@ pub async fn complete_partition_records<Completed: Future<Output = (Vec<Key>, Ve
 
 /// Returns whether the records in `keys` are all complete now, and the partition has fewer than
 /// `PARTIAL_RECORDS_PER_ATTEMPT_MAX` incomplete records left.
-fn are_all_completed(replica: &dyn Replica, partition: Partition, keys: &[Key]) -> bool {
+fn are_partial_records_repaired(replica: &dyn Replica, partition: Partition, keys: &[Key]) -> bool {
     let remaining = replica.partials(partition, PARTIAL_RECORDS_PER_ATTEMPT_MAX);
     !remaining.iter().any(|key| keys.contains(key)) && remaining.len() < PARTIAL_RECORDS_PER_ATTEMPT_MAX
 }
@@ -111,7 +121,7 @@ fn has_majority_responded(
     local_replicas.map_or_else(|| regions.values().any(has_majority), has_majority)
 }
 
-#[deprecated(note = "renamed to `complete_partition_records`")]
+#[deprecated(note = "renamed to `repair_partial_records_in_partition`")]
 #[doc(hidden)]
 pub async fn complete_all<Completed: Future<Output = (Vec<Key>, Vec<ReplicaId>)>>(
     replica: &dyn Replica,
@@ -120,5 +130,5 @@ pub async fn complete_all<Completed: Future<Output = (Vec<Key>, Vec<ReplicaId>)>
     partition: Partition,
     complete: impl Fn(Vec<Key>) -> Completed,
 ) -> Result<(), String> {
-    complete_partition_records(replica, membership, me, partition, complete).await
+    repair_partial_records_in_partition(replica, membership, me, partition, complete).await
 }

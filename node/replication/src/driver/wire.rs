@@ -10,8 +10,8 @@ use sojourn_proto::replication::v1::frame::Kind;
 use sojourn_storage::engine::{DiskWatermark, Gap, LogEntry};
 
 use crate::core::{
-    Confirmation, GossipHashes, Heartbeat, LeaseGrant, LeaseRequest, Message, PartitionDigests,
-    PartitionFloors,
+    GossipHashes, Heartbeat, LeaseGrant, LeaseRequest, Message, PartitionDigests, RetiredOriginsByPartition,
+    WriteConfirmation,
 };
 use crate::vectors;
 
@@ -27,12 +27,12 @@ pub(super) enum InboundFrame {
     Message(Message),
 }
 
-pub(super) fn untraced_frame(kind: Kind) -> pb::Frame {
+pub(super) fn frame_without_traces(kind: Kind) -> pb::Frame {
     pb::Frame { kind: Some(kind), traces: Vec::new() }
 }
 
 /// Builds a frame from an encoded batch, and attaches the trace context of each traced entry.
-pub(super) fn batch_frame(encoded: Bytes, entries: &[Arc<LogEntry>]) -> pb::Frame {
+pub(super) fn build_batch_frame(encoded: Bytes, entries: &[Arc<LogEntry>]) -> pb::Frame {
     let trace = |(index, entry): (usize, &Arc<LogEntry>)| {
         let (entry, traceparent) = (u32::try_from(index).ok()?, entry.trace.as_ref()?.to_string());
         Some(pb::EntryTrace { entry, traceparent })
@@ -46,15 +46,15 @@ pub(super) fn attach_traces(entries: &mut [LogEntry], entry_traces: Vec<pb::Entr
     for pb::EntryTrace { entry, traceparent } in entry_traces {
         let entry = usize::try_from(entry).ok().and_then(|index| entries.get_mut(index));
         if let Some(entry) = entry {
-            entry.trace = traces::accept_traceparent(&traceparent);
+            entry.trace = traces::traceparent_from_peer(&traceparent);
         }
     }
 }
 
-pub(super) fn encode(message: Message) -> pb::Frame {
-    untraced_frame(match message {
+pub(super) fn encode_message(message: Message) -> pb::Frame {
+    frame_without_traces(match message {
         Message::BatchAck { entries } => Kind::BatchAck(pb::BatchAck { entries }),
-        Message::Applied(Confirmation { incarnation, dots }) => {
+        Message::Applied(WriteConfirmation { incarnation, dots }) => {
             let pair = |(partition, seq): (Partition, u64)| [partition.0.into(), seq];
             Kind::Applied(pb::Applied { incarnation, dots: dots.into_iter().flat_map(pair).collect() })
         }
@@ -82,42 +82,60 @@ pub(super) fn encode(message: Message) -> pb::Frame {
         }
         Message::GapsAsked(gaps) => Kind::GapsAsked(pb::GapsAsked { gaps: encode_gaps(gaps) }),
         Message::GapsShared(gaps) => Kind::GapsShared(pb::GapsShared { gaps: encode_gaps(gaps) }),
-        Message::LeaseRequest(LeaseRequest { sent_us, claim_id, lagging_vectors }) => {
-            Kind::LeaseRequest(pb::LeaseRequest {
-                sent_us,
-                claim: claim_id,
-                lacking: vectors::encode(&lagging_vectors).into(),
-            })
-        }
+        Message::LeaseRequest(LeaseRequest {
+            sent_at_us,
+            ownership_claim_id,
+            vectors_of_lagging_partitions,
+        }) => Kind::LeaseRequest(pb::LeaseRequest {
+            sent_us: sent_at_us,
+            claim: ownership_claim_id,
+            lacking: vectors::encode(&vectors_of_lagging_partitions).into(),
+        }),
         Message::LeaseGrant(grant) => Kind::LeaseGrant(pb::LeaseGrant {
-            requested_us: grant.requested_us,
-            cannot_dial: grant.cannot_dial,
+            requested_us: grant.request_sent_at_us,
+            cannot_dial: grant.cannot_dial_requester,
             is_granted: grant.is_granted,
-            respected_claim: grant.accepted_claim_id,
-            claim: grant.claim_id,
+            respected_claim: grant.accepted_requester_claim_id,
+            claim: grant.grantor_claim_id,
             layout_version: grant.layout_version,
-            placement: grant.placement_hash,
+            placement: grant.region_placement_hash,
             held: vectors::encode(&grant.required_writes).into(),
         }),
-        Message::RetireProposal { round, floors } => {
-            Kind::RetireProposal(pb::RetireProposal { round, floors: encode_floors(&floors) })
+        Message::OriginRetirementProposal { round, retired_origins } => {
+            Kind::RetireProposal(pb::RetireProposal {
+                round,
+                floors: encode_retired_origins(&retired_origins),
+            })
         }
-        Message::RetireVote { round, rejected } => {
-            let rejected = rejected.into_iter().map(|partition| partition.0.into()).collect();
-            Kind::RetireVote(pb::RetireVote { round, rejected })
+        Message::OriginRetirementVote { round, rejected_partitions } => {
+            let rejected_partitions =
+                rejected_partitions.into_iter().map(|partition| partition.0.into()).collect();
+            Kind::RetireVote(pb::RetireVote { round, rejected: rejected_partitions })
         }
-        Message::OriginsRetired(floors) => Kind::Retired(pb::Retired { floors: encode_floors(&floors) }),
-        Message::PreviousDiskMark(DiskWatermark { incarnation, synced_block }) => {
-            Kind::Remembered(pb::Remembered { incarnation, synced_block })
+        Message::OriginsRetired(retired_origins) => {
+            Kind::Retired(pb::Retired { floors: encode_retired_origins(&retired_origins) })
+        }
+        Message::DiskWatermarkBeforeRestart(DiskWatermark { incarnation, first_unsynced_block }) => {
+            Kind::Remembered(pb::Remembered { incarnation, synced_block: first_unsynced_block })
         }
         Message::Seen(seen) => Kind::Seen(pb::Seen { partitions: vectors::encode(&seen).into() }),
-        Message::Heartbeat(Heartbeat { sent_us, echo_us, held_us, wall_ms, synced_block }) => {
-            Kind::Heartbeat(pb::Heartbeat { sent_us, echo_us, held_us, wall_ms, synced_block })
-        }
+        Message::Heartbeat(Heartbeat {
+            sent_us: sent_at_us,
+            echo_us,
+            held_us,
+            wall_ms,
+            first_unsynced_block,
+        }) => Kind::Heartbeat(pb::Heartbeat {
+            sent_us: sent_at_us,
+            echo_us,
+            held_us,
+            wall_ms,
+            synced_block: first_unsynced_block,
+        }),
     })
 }
 
-pub(super) fn decode(frame: pb::Frame) -> Result<InboundFrame, FrameError> {
+pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError> {
     let message = match frame.kind.ok_or(FrameError)? {
         // `Hello` is valid only as the first frame, which the handshake has already consumed.
         Kind::Hello(_) => return Err(FrameError),
@@ -127,7 +145,10 @@ pub(super) fn decode(frame: pb::Frame) -> Result<InboundFrame, FrameError> {
             // The list is flat: partition numbers alternate with sequence numbers.
             let pairs = dots.as_chunks::<2>().0.iter();
             let dots = pairs.map(|[number, seq]| Ok((decode_partition(*number)?, *seq)));
-            Message::Applied(Confirmation { incarnation, dots: dots.collect::<Result<_, FrameError>>()? })
+            Message::Applied(WriteConfirmation {
+                incarnation,
+                dots: dots.collect::<Result<_, FrameError>>()?,
+            })
         }
         Kind::Hashes(pb::Hashes { vectors, digests, differed }) => Message::Hashes(GossipHashes {
             vectors: decode_hash(&vectors)?,
@@ -152,46 +173,65 @@ pub(super) fn decode(frame: pb::Frame) -> Result<InboundFrame, FrameError> {
         }
         Kind::GapsAsked(pb::GapsAsked { gaps }) => Message::GapsAsked(decode_gaps(gaps)?),
         Kind::GapsShared(pb::GapsShared { gaps }) => Message::GapsShared(decode_gaps(gaps)?),
-        Kind::LeaseRequest(pb::LeaseRequest { sent_us, claim: claim_id, lacking: lagging_vectors }) => {
-            let lagging_vectors = vectors::decode(lagging_vectors).map_err(|_| FrameError)?;
-            Message::LeaseRequest(LeaseRequest { sent_us, claim_id, lagging_vectors })
+        Kind::LeaseRequest(pb::LeaseRequest {
+            sent_us: sent_at_us,
+            claim: ownership_claim_id,
+            lacking: vectors_of_lagging_partitions,
+        }) => {
+            let vectors_of_lagging_partitions =
+                vectors::decode(vectors_of_lagging_partitions).map_err(|_| FrameError)?;
+            Message::LeaseRequest(LeaseRequest {
+                sent_at_us,
+                ownership_claim_id,
+                vectors_of_lagging_partitions,
+            })
         }
         Kind::LeaseGrant(grant) => Message::LeaseGrant(LeaseGrant {
-            requested_us: grant.requested_us,
-            cannot_dial: grant.cannot_dial,
+            request_sent_at_us: grant.requested_us,
+            cannot_dial_requester: grant.cannot_dial,
             is_granted: grant.is_granted,
-            accepted_claim_id: grant.respected_claim,
-            claim_id: grant.claim,
+            accepted_requester_claim_id: grant.respected_claim,
+            grantor_claim_id: grant.claim,
             layout_version: grant.layout_version,
-            placement_hash: grant.placement,
+            region_placement_hash: grant.placement,
             required_writes: vectors::decode(grant.held).map_err(|_| FrameError)?,
         }),
         Kind::RetireProposal(pb::RetireProposal { round, floors }) => {
-            Message::RetireProposal { round, floors: decode_floors(floors)? }
+            Message::OriginRetirementProposal { round, retired_origins: decode_retired_origins(floors)? }
         }
         Kind::RetireVote(pb::RetireVote { round, rejected }) => {
-            Message::RetireVote { round, rejected: decode_partitions(rejected)? }
+            Message::OriginRetirementVote { round, rejected_partitions: decode_partitions(rejected)? }
         }
-        Kind::Retired(pb::Retired { floors }) => Message::OriginsRetired(decode_floors(floors)?),
-        Kind::Remembered(pb::Remembered { incarnation, synced_block }) => {
-            Message::PreviousDiskMark(DiskWatermark { incarnation, synced_block })
+        Kind::Retired(pb::Retired { floors }) => Message::OriginsRetired(decode_retired_origins(floors)?),
+        Kind::Remembered(pb::Remembered { incarnation, synced_block: first_unsynced_block }) => {
+            Message::DiskWatermarkBeforeRestart(DiskWatermark { incarnation, first_unsynced_block })
         }
         Kind::Seen(pb::Seen { partitions }) => {
             Message::Seen(vectors::decode(partitions).map_err(|_| FrameError)?)
         }
-        Kind::Heartbeat(pb::Heartbeat { sent_us, echo_us, held_us, wall_ms, synced_block }) => {
-            Message::Heartbeat(Heartbeat { sent_us, echo_us, held_us, wall_ms, synced_block })
-        }
+        Kind::Heartbeat(pb::Heartbeat {
+            sent_us: sent_at_us,
+            echo_us,
+            held_us,
+            wall_ms,
+            synced_block: first_unsynced_block,
+        }) => Message::Heartbeat(Heartbeat {
+            sent_us: sent_at_us,
+            echo_us,
+            held_us,
+            wall_ms,
+            first_unsynced_block,
+        }),
     };
     Ok(InboundFrame::Message(message))
 }
 
-fn encode_floors(floors: &PartitionFloors) -> Bytes {
+fn encode_retired_origins(floors: &RetiredOriginsByPartition) -> Bytes {
     vectors::encode(&floors.iter().map(|(partition, floors)| (*partition, floors.to_vector())).collect())
         .into()
 }
 
-fn decode_floors(bytes: Bytes) -> Result<PartitionFloors, FrameError> {
+fn decode_retired_origins(bytes: Bytes) -> Result<RetiredOriginsByPartition, FrameError> {
     let vectors = vectors::decode(bytes).map_err(|_| FrameError)?;
     Ok(vectors.iter().map(|(partition, vector)| (*partition, RetiredOrigins::from_vector(vector))).collect())
 }
@@ -260,12 +300,12 @@ mod tests {
     fn messages_round_trip() {
         let origin = Origin { replica: ReplicaId(3), incarnation: 4 };
         let vector: VersionVector = crdts::Dot::new(origin, 77).into();
-        let floors: PartitionFloors = [(Partition(5), RetiredOrigins::from_vector(&vector))].into();
+        let floors: RetiredOriginsByPartition = [(Partition(5), RetiredOrigins::from_vector(&vector))].into();
         let vectors: PartitionVectors =
             [(Partition(5), vector), (Partition(6), VersionVector::default())].into();
         let messages = [
             Message::BatchAck { entries: 12 },
-            Message::Applied(Confirmation {
+            Message::Applied(WriteConfirmation {
                 incarnation: 2,
                 dots: vec![(Partition(1), 9), (Partition(2), 8)],
             }),
@@ -273,8 +313,8 @@ mod tests {
             Message::Digests([(Partition(5), 7), (Partition(6), u128::MAX)].into()),
             Message::Vectors { vectors: vectors.clone(), reply_wanted: true },
             Message::LayoutVersion(9),
-            Message::RetireProposal { round: 3, floors: floors.clone() },
-            Message::RetireVote { round: 3, rejected: vec![Partition(5)] },
+            Message::OriginRetirementProposal { round: 3, retired_origins: floors.clone() },
+            Message::OriginRetirementVote { round: 3, rejected_partitions: vec![Partition(5)] },
             Message::OriginsRetired(floors),
             Message::SyncRequest { layout_version: 9, partitions: vec![Partition(3)] },
             Message::SyncPoint { layout_version: 9, vectors: vectors.clone() },
@@ -282,34 +322,46 @@ mod tests {
             Message::LogTruncated(vec![Partition(65_535)]),
             Message::GapsAsked(vec![Gap { partition: Partition(5), origin, first: 1, last: 7 }]),
             Message::GapsShared(Vec::new()),
-            Message::Heartbeat(Heartbeat { sent_us: 1, echo_us: 2, held_us: 3, wall_ms: 4, synced_block: 5 }),
-            Message::PreviousDiskMark(DiskWatermark { incarnation: 7, synced_block: 8 }),
+            Message::Heartbeat(Heartbeat {
+                sent_us: 1,
+                echo_us: 2,
+                held_us: 3,
+                wall_ms: 4,
+                first_unsynced_block: 5,
+            }),
+            Message::DiskWatermarkBeforeRestart(DiskWatermark { incarnation: 7, first_unsynced_block: 8 }),
         ];
         for message in messages {
-            assert_eq!(decode(encode(message.clone())), Ok(InboundFrame::Message(message)));
+            assert_eq!(decode_frame(encode_message(message.clone())), Ok(InboundFrame::Message(message)));
         }
     }
 
     #[test]
     fn rejects_malformed_frames() {
         let hashes = pb::Hashes { vectors: vec![1; 15].into(), digests: vec![1; 16].into(), differed: false };
-        assert_eq!(decode(untraced_frame(Kind::Hashes(hashes))), Err(FrameError));
+        assert_eq!(decode_frame(frame_without_traces(Kind::Hashes(hashes))), Err(FrameError));
         let digests = vec![pb::Digest { partition: 65_536, digest: vec![1; 16].into() }];
-        assert_eq!(decode(untraced_frame(Kind::Digests(pb::Digests { digests }))), Err(FrameError));
-        let partitions = vec![65_536];
         assert_eq!(
-            decode(untraced_frame(Kind::LogTruncated(pb::LogTruncated { partitions }))),
+            decode_frame(frame_without_traces(Kind::Digests(pb::Digests { digests }))),
             Err(FrameError)
         );
-        assert_eq!(decode(pb::Frame::default()), Err(FrameError));
+        let partitions = vec![65_536];
+        assert_eq!(
+            decode_frame(frame_without_traces(Kind::LogTruncated(pb::LogTruncated { partitions }))),
+            Err(FrameError)
+        );
+        assert_eq!(decode_frame(pb::Frame::default()), Err(FrameError));
         for (first, last) in [(0, 1), (2, 1)] {
             let gaps = vec![pb::Gap { first, last, ..pb::Gap::default() }];
-            assert_eq!(decode(untraced_frame(Kind::GapsAsked(pb::GapsAsked { gaps }))), Err(FrameError));
+            assert_eq!(
+                decode_frame(frame_without_traces(Kind::GapsAsked(pb::GapsAsked { gaps }))),
+                Err(FrameError)
+            );
         }
     }
 
     #[test]
     fn frame_adds_two_bytes_to_short_batch() {
-        assert_eq!(untraced_frame(Kind::Batch(vec![0; 51].into())).encoded_len(), 53);
+        assert_eq!(frame_without_traces(Kind::Batch(vec![0; 51].into())).encoded_len(), 53);
     }
 }

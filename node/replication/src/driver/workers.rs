@@ -8,13 +8,14 @@ use sojourn_membership::Membership;
 use sojourn_model::session::{Key, Partition, ReplicaId};
 use tokio::sync::{mpsc, oneshot};
 
-use super::Shared;
+use super::ReplicationContext;
 use crate::core::Event;
 use crate::fetch::{
-    FetchScope, PARTIAL_RECORDS_PER_FETCH_MAX, by_partition, complete_partial_records, nearest_first,
+    FetchScope, PARTIAL_RECORDS_PER_FETCH_MAX, group_keys_by_partition, repair_partial_records,
+    replicas_nearest_first,
 };
-use crate::lapse::lapse_idle;
-use crate::record_comparison::compare_records;
+use crate::idle_expiry::expire_idle_sessions;
+use crate::record_comparison::compare_records_with_nearest_replica;
 
 /// How long the repair task waits for a newly incomplete record before it retries the records that are still
 /// incomplete.
@@ -24,17 +25,17 @@ const PARTIAL_RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// to replicate.
 const PUSH_BATCHING_DELAY: Duration = Duration::from_millis(1);
 
-impl Shared {
+impl ReplicationContext {
     /// Runs the replication core's timer until shutdown, delivering `Event::Tick` at each time that the core
     /// requests.
     pub(super) async fn run_tick_loop(self: Arc<Self>) {
         loop {
-            let wake_at = self.state.lock().core.wake_at();
+            let wake_at = self.state.lock().core.next_tick_at();
             let wait = wake_at.saturating_sub(self.env.clock.monotonic());
             tokio::select! {
                 () = self.shutdown_token.cancelled() => return,
                 () = tokio::time::sleep(wait.max(Duration::from_millis(1))) => {}
-                () = self.region.tick_rescheduled.notified() => continue,
+                () = self.region_ownership.timer_reschedule_notifier.notified() => continue,
             }
             self.handle_event(Event::Tick);
         }
@@ -45,10 +46,11 @@ impl Shared {
         self: Arc<Self>,
         mut barriers: mpsc::UnboundedReceiver<oneshot::Sender<()>>,
     ) {
-        if self.shutdown_token.run_until_cancelled(self.wait_for_peer(&mut barriers)).await.is_none() {
+        if self.shutdown_token.run_until_cancelled(self.wait_for_second_member(&mut barriers)).await.is_none()
+        {
             return;
         }
-        let mut commits = self.replica.commits();
+        let mut commits = self.local_replica.commits();
         // Writes that were committed before this subscription reach the peers through gossip.
         self.handle_event(Event::CommitsSkipped);
         loop {
@@ -72,7 +74,7 @@ impl Shared {
             // do.
             tokio::select! {
                 () = commits.urgent() => {}
-                () = self.region.push_requested.notified() => {}
+                () = self.region_ownership.immediate_push_notifier.notified() => {}
                 () = tokio::time::sleep(PUSH_BATCHING_DELAY) => {}
             }
         }
@@ -81,7 +83,7 @@ impl Shared {
     /// Waits until the cluster has a second member, so that a single node does not copy its writes for
     /// replication. In the meantime, completes the flush requests in `barriers` immediately, because there is
     /// nothing to send.
-    async fn wait_for_peer(&self, barriers: &mut mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
+    async fn wait_for_second_member(&self, barriers: &mut mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
         let mut membership = self.membership.clone();
         let has_peer = |membership: &Arc<Membership>| {
             membership.nodes.values().any(|node| node.replica != self.local_origin.replica)
@@ -98,16 +100,16 @@ impl Shared {
     /// Fetches the full state of partial records from other replicas, until shutdown. A record is partial if
     /// this node has only some of its fragments.
     pub(super) async fn run_partial_record_repair(self: Arc<Self>) {
-        let mut partials = self.replica.partial_keys();
+        let mut partials = self.local_replica.partial_keys();
         loop {
             let keys = tokio::select! {
                 () = self.shutdown_token.cancelled() => return,
                 keys = partials.next() => keys,
                 // Retry the records that no replica could complete so far, and those from before the last
                 // restart.
-                () = tokio::time::sleep(PARTIAL_RECORD_RETRY_INTERVAL) => self.list_partial_keys(),
+                () = tokio::time::sleep(PARTIAL_RECORD_RETRY_INTERVAL) => self.list_partial_record_keys(),
             };
-            for (partition, keys) in by_partition(&self.membership, keys) {
+            for (partition, keys) in group_keys_by_partition(&self.membership, keys) {
                 for keys in keys.chunks(PARTIAL_RECORDS_PER_FETCH_MAX) {
                     self.fetch_missing_records(partition, keys.to_vec()).await;
                 }
@@ -117,7 +119,7 @@ impl Shared {
 
     /// Expires the idle sessions that this node is responsible for, until shutdown.
     pub(super) async fn run_idle_expiry(self: Arc<Self>) {
-        let mut idle_keys = self.replica.idle_keys();
+        let mut idle_keys = self.local_replica.idle_keys();
         loop {
             let keys = tokio::select! {
                 () = self.shutdown_token.cancelled() => return,
@@ -127,30 +129,33 @@ impl Shared {
             let timeout = Duration::from_millis(self.config.fetch_timeout_ms);
             let fetch_heads = |replica, keys: Vec<Key>| {
                 let shared = &self;
-                async move { shared.fetch_from(replica, &keys, FetchScope::Head).await.ok() }
+                async move { shared.fetch_from_replica(replica, &keys, FetchScope::Head).await.ok() }
             };
-            lapse_idle(&*self.replica, &self.membership, me, keys, timeout, fetch_heads).await;
+            expire_idle_sessions(&*self.local_replica, &self.membership, me, keys, timeout, fetch_heads)
+                .await;
         }
     }
 
     /// Checks whether another replica has all records of the `partitions` that this node is about to delete,
     /// and passes the result to the core.
-    pub(super) async fn compare_records(self: Arc<Self>, partitions: Vec<Partition>) {
+    pub(super) async fn compare_records_before_deletion(self: Arc<Self>, partitions: Vec<Partition>) {
         let fetch_states = |replica, keys: Vec<Key>| {
             let shared = &self;
-            async move { shared.fetch_from(replica, &keys, FetchScope::State).await.ok() }
+            async move { shared.fetch_from_replica(replica, &keys, FetchScope::State).await.ok() }
         };
-        let replica = &*self.replica;
+        let replica = &*self.local_replica;
         let me = self.local_origin.replica;
-        let compared = compare_records(replica, &self.membership, me, partitions, fetch_states).await;
+        let compared =
+            compare_records_with_nearest_replica(replica, &self.membership, me, partitions, fetch_states)
+                .await;
         self.handle_event(Event::RecordsCompared(compared));
     }
 
-    fn list_partial_keys(&self) -> Vec<Key> {
+    fn list_partial_record_keys(&self) -> Vec<Key> {
         let partition_count = self.membership.borrow().layout.partitions.len();
         let partitions = (0..partition_count).filter_map(|number| u16::try_from(number).ok());
         partitions
-            .flat_map(|number| self.replica.partials(Partition(number), PARTIAL_RECORDS_PER_FETCH_MAX))
+            .flat_map(|number| self.local_replica.partials(Partition(number), PARTIAL_RECORDS_PER_FETCH_MAX))
             .collect()
     }
 
@@ -162,20 +167,20 @@ impl Shared {
         missing: Vec<Key>,
     ) -> (Vec<Key>, Vec<ReplicaId>) {
         let connected = self.linked_peers();
-        let mut replicas = nearest_first(&self.membership(), self.local_origin.replica, partition);
+        let mut replicas = replicas_nearest_first(&self.membership(), self.local_origin.replica, partition);
         replicas.retain(|replica| connected.contains(replica));
         let fetch_from = |replica, keys: Vec<Key>| async move {
-            let fetched = self.fetch_from(replica, &keys, FetchScope::State).await;
+            let fetched = self.fetch_from_replica(replica, &keys, FetchScope::State).await;
             fetched
                 .inspect_err(
                     |error| sojourn_base::debug!(peer = %replica, %error, "cannot fetch full records"),
                 )
                 .ok()
         };
-        complete_partial_records(&*self.replica, partition, missing, replicas, fetch_from).await
+        repair_partial_records(&*self.local_replica, partition, missing, replicas, fetch_from).await
     }
 
-    pub(crate) fn partition_of(&self, key: Key) -> Partition {
+    pub(crate) fn partition_for_key(&self, key: Key) -> Partition {
         key.partition(self.membership.borrow().layout.partition_count)
     }
 }

@@ -14,8 +14,8 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_storage::engine::WriteCoverage;
 use tonic::Status;
 
-pub use order::{by_partition, nearest_first};
-pub use partial_records::{PARTIAL_RECORDS_PER_FETCH_MAX, complete_partial_records};
+pub use order::{group_keys_by_partition, replicas_nearest_first};
+pub use partial_records::{PARTIAL_RECORDS_PER_FETCH_MAX, repair_partial_records};
 pub use quorum_read::{ReadShortfall, read_from_quorum};
 
 // Former names of the items above.
@@ -26,13 +26,18 @@ pub use {
     self::quorum_read::gather,
 };
 
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::order::{by_partition, nearest_first};
+
 use super::Consistency;
-use super::driver::{Replication, Shared};
+use super::driver::{Replication, ReplicationContext};
 use super::replica::{FullState, Replica, ReplicaError};
 use super::vectors;
 
 /// The maximum number of keys in one fetch request.
-pub(super) const FETCH_KEYS_MAX: usize = 256;
+pub(super) const KEYS_PER_FETCH_MAX: usize = 256;
 
 /// The part of each record that a fetch requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +72,7 @@ impl PeerRecord {
     /// Returns the encoded record and a description of the writes that it contains, ready for merging.
     /// Returns `None` if the replica did not return the record.
     #[must_use]
-    pub fn into_state(self) -> Option<(Bytes, WriteCoverage)> {
+    pub fn into_record_and_write_coverage(self) -> Option<(Bytes, WriteCoverage)> {
         Some((self.state?, WriteCoverage::EachRecord { whole: self.vector, seen: self.seen }))
     }
 }
@@ -114,27 +119,27 @@ impl Replication {
     ///
     /// # Errors
     /// Too few replicas responded within `timeout`.
-    pub async fn fetch(
+    pub async fn fetch_from_quorum(
         &self,
         key: Key,
         level: Consistency,
         timeout: Duration,
     ) -> Result<Vec<PeerRecord>, ReadShortfall> {
-        let shared = &self.shared;
-        let me = self.shared.local_origin.replica;
-        let partition = shared.partition_of(key);
-        let fetch_from = |replica| shared.fetch_state(replica, key);
+        let shared = &self.context;
+        let me = self.context.local_origin.replica;
+        let partition = shared.partition_for_key(key);
+        let fetch_from = |replica| shared.fetch_single_record(replica, key);
         read_from_quorum(shared.membership.clone(), me, partition, level, timeout, fetch_from).await
     }
 
     /// Fetches a record from every other replica of its partition, in all regions. The result is `None` for
     /// each replica that fails or does not respond in time.
-    pub async fn fetch_each(&self, key: Key) -> Vec<(ReplicaId, Option<PeerRecord>)> {
-        let shared = &self.shared;
-        let me = self.shared.local_origin.replica;
-        let replicas = nearest_first(&shared.membership.borrow(), me, shared.partition_of(key));
+    pub async fn fetch_from_all_replicas(&self, key: Key) -> Vec<(ReplicaId, Option<PeerRecord>)> {
+        let shared = &self.context;
+        let me = self.context.local_origin.replica;
+        let replicas = replicas_nearest_first(&shared.membership.borrow(), me, shared.partition_for_key(key));
         let fetch_one = |replica| async move {
-            let response = shared.fetch_from(replica, &[key], FetchScope::State).await.ok();
+            let response = shared.fetch_from_replica(replica, &[key], FetchScope::State).await.ok();
             (replica, response.and_then(|(_, mut fetched)| fetched.pop()))
         };
         let requests = replicas.into_iter().filter(|replica| *replica != me).map(fetch_one);
@@ -142,26 +147,26 @@ impl Replication {
     }
 }
 
-impl Shared {
+impl ReplicationContext {
     /// Fetches records from one replica. Returns the version of the newest layout (assignment of partitions
     /// to nodes) that the replica knows, and one result per key, in order.
-    pub(super) async fn fetch_from(
+    pub(super) async fn fetch_from_replica(
         &self,
         from: ReplicaId,
         keys: &[Key],
         scope: FetchScope,
     ) -> Result<(u64, Vec<PeerRecord>), FetchError> {
-        let node = self.member(from).ok_or(FetchError::Unknown(from))?;
+        let node = self.find_member(from).ok_or(FetchError::Unknown(from))?;
         let request = pb::FetchRequest {
-            caller: Some(self.caller()),
+            caller: Some(self.caller_identity()),
             keys: keys.iter().map(|key| Bytes::copy_from_slice(&key.0)).collect(),
             heads: scope == FetchScope::Head,
         };
         let timeout_ms = self.config.fetch_timeout_ms;
-        let mut client = self.client(&node);
+        let mut client = self.replication_client(&node);
         let response = tokio::time::timeout(Duration::from_millis(timeout_ms), client.fetch(request));
         let response = response.await.map_err(|_| FetchError::Slow(timeout_ms))??.into_inner();
-        decode_fetch_response(from, keys, response, |key| self.partition_of(key))
+        decode_fetch_response(from, keys, response, |key| self.partition_for_key(key))
     }
 }
 
@@ -181,8 +186,9 @@ pub fn decode_fetch_response(
         return Err(FetchError::Malformed);
     }
     let fetched = |(key, record): (&Key, pb::FetchedRecord)| {
-        let decode =
-            |vector| vectors::decode_one(vector, partition_of(*key)).map_err(|_| FetchError::Malformed);
+        let decode = |vector| {
+            vectors::decode_single_partition(vector, partition_of(*key)).map_err(|_| FetchError::Malformed)
+        };
         let vector = decode(record.vector)?;
         // The sender omits `seen` when it equals `vector`.
         let seen = if record.seen.is_empty() { vector.clone() } else { decode(record.seen)? };
@@ -229,7 +235,7 @@ pub async fn serve_fetch_request(
             }
         };
         bytes_left -= state.len();
-        let encode = |vector| vectors::encode_one(key.partition(partition_count), vector).into();
+        let encode = |vector| vectors::encode_single_partition(key.partition(partition_count), vector).into();
         let seen = if seen == vector { Bytes::new() } else { encode(&seen) };
         records.push(pb::FetchedRecord { state, vector: encode(&vector), seen, held_in_part });
     }
@@ -266,4 +272,31 @@ pub async fn answer(
     bytes_max: usize,
 ) -> Result<pb::FetchResponse, ReplicaError> {
     serve_fetch_request(replica, membership, keys, scope, bytes_max).await
+}
+
+impl PeerRecord {
+    #[deprecated(note = "renamed to `into_record_and_write_coverage`")]
+    #[doc(hidden)]
+    pub fn into_state(self) -> Option<(Bytes, WriteCoverage)> {
+        self.into_record_and_write_coverage()
+    }
+}
+
+impl Replication {
+    #[deprecated(note = "renamed to `fetch_from_quorum`")]
+    #[doc(hidden)]
+    pub async fn fetch(
+        &self,
+        key: Key,
+        level: Consistency,
+        timeout: Duration,
+    ) -> Result<Vec<PeerRecord>, ReadShortfall> {
+        self.fetch_from_quorum(key, level, timeout).await
+    }
+
+    #[deprecated(note = "renamed to `fetch_from_all_replicas`")]
+    #[doc(hidden)]
+    pub async fn fetch_each(&self, key: Key) -> Vec<(ReplicaId, Option<PeerRecord>)> {
+        self.fetch_from_all_replicas(key).await
+    }
 }

@@ -7,7 +7,10 @@ use sojourn_model::session::{Key, Partition, ReplicaId};
 
 /// Groups `keys` by the partition that they belong to.
 #[must_use]
-pub fn by_partition(membership: &MembershipWatch, keys: Vec<Key>) -> BTreeMap<Partition, Vec<Key>> {
+pub fn group_keys_by_partition(
+    membership: &MembershipWatch,
+    keys: Vec<Key>,
+) -> BTreeMap<Partition, Vec<Key>> {
     let count = membership.borrow().layout.partition_count;
     let mut by_partition: BTreeMap<Partition, Vec<Key>> = BTreeMap::new();
     for key in keys {
@@ -18,10 +21,26 @@ pub fn by_partition(membership: &MembershipWatch, keys: Vec<Key>) -> BTreeMap<Pa
 
 /// Returns the replicas that serve a partition, starting with those in this node's region.
 #[must_use]
-pub fn nearest_first(membership: &Membership, me: ReplicaId, partition: Partition) -> Vec<ReplicaId> {
+pub fn replicas_nearest_first(
+    membership: &Membership,
+    me: ReplicaId,
+    partition: Partition,
+) -> Vec<ReplicaId> {
     let local_region = membership.nodes.get(&me).map(|node| &node.region);
     let Some(regions) = membership.layout.read_replicas(partition) else { return Vec::new() };
     let near = regions.iter().filter(|(region, _)| Some(*region) == local_region);
     let far = regions.iter().filter(|(region, _)| Some(*region) != local_region);
     near.chain(far).flat_map(|(_, replicas)| replicas).copied().collect()
+}
+
+#[deprecated(note = "renamed to `group_keys_by_partition`")]
+#[doc(hidden)]
+pub fn by_partition(membership: &MembershipWatch, keys: Vec<Key>) -> BTreeMap<Partition, Vec<Key>> {
+    group_keys_by_partition(membership, keys)
+}
+
+#[deprecated(note = "renamed to `replicas_nearest_first`")]
+#[doc(hidden)]
+pub fn nearest_first(membership: &Membership, me: ReplicaId, partition: Partition) -> Vec<ReplicaId> {
+    replicas_nearest_first(membership, me, partition)
 }

@@ -15,7 +15,7 @@ pub const PARTIAL_RECORDS_PER_FETCH_MAX: usize = 64;
 ///
 /// A record that this node has lost no longer counts as missing if no replica returns it and some replica has
 /// provably deleted it.
-pub async fn complete_partial_records<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+pub async fn repair_partial_records<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
     partition: Partition,
     mut missing: Vec<Key>,
@@ -32,7 +32,7 @@ pub async fn complete_partial_records<Answer: Future<Output = Option<(u64, Vec<P
             if fetched.state.is_none() {
                 still_missing.push(key);
                 absent_at_peer.extend((!fetched.held_in_part).then_some((key, fetched.vector)));
-            } else if let Some((state, covered)) = fetched.into_state()
+            } else if let Some((state, covered)) = fetched.into_record_and_write_coverage()
                 && let Err(error) = engine.merge_states(partition, vec![(key, state)], covered).await
             {
                 sojourn_base::warn!(%error, partition = partition.0, "cannot merge a fetched record");
@@ -66,7 +66,7 @@ async fn try_abandon_repair(engine: &dyn Replica, key: Key, vector: &VersionVect
 #[doc(hidden)]
 pub const COMPLETED_KEYS_MAX: usize = PARTIAL_RECORDS_PER_FETCH_MAX;
 
-#[deprecated(note = "renamed to `complete_partial_records`")]
+#[deprecated(note = "renamed to `repair_partial_records`")]
 #[doc(hidden)]
 pub async fn complete<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
@@ -75,5 +75,5 @@ pub async fn complete<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     replicas: Vec<ReplicaId>,
     fetch_from: impl Fn(ReplicaId, Vec<Key>) -> Answer,
 ) -> (Vec<Key>, Vec<ReplicaId>) {
-    complete_partial_records(engine, partition, missing, replicas, fetch_from).await
+    repair_partial_records(engine, partition, missing, replicas, fetch_from).await
 }

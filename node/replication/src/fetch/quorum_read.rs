@@ -10,7 +10,7 @@ use sojourn_model::session::{Partition, ReplicaId};
 
 use super::PeerRecord;
 use crate::Consistency;
-use crate::quorum::{QuorumTally, Quorums};
+use crate::quorum::{QuorumRequirements, QuorumTally};
 
 /// The error for a read to which too few replicas responded in time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,10 +51,10 @@ pub async fn read_from_quorum<Answer: Future<Output = Option<(u64, Vec<PeerRecor
         loop {
             // Recompute the quorums on every iteration, because the layout may change during the read.
             let current = membership.borrow_and_update().clone();
-            let Some(quorums) = Quorums::new(level, me, &current, partition) else { return };
+            let Some(quorums) = QuorumRequirements::new(level, me, &current, partition) else { return };
             let known = |replica| responder_layouts.get(&replica).copied().unwrap_or_default();
-            last_tally = quorums.tally(|replica| responder_layouts.contains_key(&replica), known);
-            if last_tally.missing.is_empty() {
+            last_tally = quorums.count_responses(|replica| responder_layouts.contains_key(&replica), known);
+            if last_tally.missing_count_by_region.is_empty() {
                 return;
             }
             in_flight
@@ -78,10 +78,13 @@ pub async fn read_from_quorum<Answer: Future<Output = Option<(u64, Vec<PeerRecor
         }
     };
     let in_time = tokio::time::timeout(timeout, wait_for_quorum).await;
-    if last_tally.missing.is_empty() && in_time.is_ok() {
+    if last_tally.missing_count_by_region.is_empty() && in_time.is_ok() {
         Ok(states)
     } else {
-        Err(ReadShortfall { reached: last_tally.reached, missing: last_tally.missing })
+        Err(ReadShortfall {
+            reached: last_tally.responded_count_by_region,
+            missing: last_tally.missing_count_by_region,
+        })
     }
 }
 

@@ -5,8 +5,8 @@ use sojourn_base::status::{Failure, Reason, UNREACHABLE_REGIONS_KEY};
 use super::LookupMiss;
 
 impl From<LookupMiss> for Failure {
-    fn from(unknown: LookupMiss) -> Self {
-        match unknown {
+    fn from(miss: LookupMiss) -> Self {
+        match miss {
             LookupMiss::Everywhere => Self::not_found(),
             LookupMiss::Unasked(regions) => {
                 let message = format!(

@@ -9,9 +9,9 @@
 //! limited, and a request beyond those limits is asked to retry.
 
 mod failures;
-mod limits;
+mod negative_cache;
 mod peers;
-mod poll;
+mod response_tracker;
 mod stale_denial;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -26,21 +26,26 @@ use sojourn_membership::MembershipWatch;
 use sojourn_model::session::{Key, Partition, ReplicaId, SecretHash};
 use tokio::sync::watch;
 
-pub use peers::Peers;
-pub use poll::{LookupMiss, ReplicaPoll};
-pub use stale_denial::{PossiblyStaleDenial, check_denial_staleness};
+pub use peers::PeerAccess;
+pub use response_tracker::{LookupMiss, ReplicaResponseTracker};
+pub use stale_denial::{PossiblyStaleDenial, detect_possibly_stale_denial};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {
-    self::poll::{Poll, Unknown},
+    self::response_tracker::{Poll, Unknown},
     self::stale_denial::{Doubt, doubt},
 };
 
-use self::limits::NegativeCache;
-use super::fetch::{FETCH_KEYS_MAX, PeerRecord};
-use super::reachability::UNRESPONSIVE_WAIT_MAX;
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::peers::Peers;
+
+use self::negative_cache::NegativeCache;
+use super::fetch::{KEYS_PER_FETCH_MAX, PeerRecord};
+use super::reachability::UNRESPONSIVE_PEER_WAIT_MAX;
 use super::replica::Replica;
 
 /// Identifies a lookup by the session's key and the hash of the secret that the client presented. The secret
@@ -52,26 +57,26 @@ type LookupKey = (Key, SecretHash);
 const LOOKUPS_IN_FLIGHT_MAX: usize = 4_096;
 
 /// The burst capacity of the lookup rate limiter, in seconds' worth of the allowed rate.
-const BURST_S: u64 = 1;
+const RATE_LIMIT_BURST_SECONDS: u64 = 1;
 
 /// The maximum number of concurrent lookup requests to one replica.
-const REQUESTS_PER_REPLICA_MAX: usize = 8;
+const CONCURRENT_REQUESTS_PER_REPLICA_MAX: usize = 8;
 
 /// Looks up sessions on other replicas before this node reports them as unknown or expired. Concurrent
 /// lookups of the same ID are shared, and new lookups are rate limited.
-pub struct Lookups {
-    replica: Arc<dyn Replica>,
-    peers: Arc<dyn Peers>,
+pub struct LookupService {
+    local_replica: Arc<dyn Replica>,
+    peer_access: Arc<dyn PeerAccess>,
     membership: MembershipWatch,
     env: Environment,
-    state: Mutex<LookupsState>,
+    state: Mutex<LookupServiceState>,
 }
 
-struct LookupsState {
-    in_flight: BTreeMap<LookupKey, Arc<Lookup>>,
+struct LookupServiceState {
+    in_flight_lookups: BTreeMap<LookupKey, Arc<Lookup>>,
     negative_cache: NegativeCache,
     rate_limiter: RateLimiter,
-    per_second_max: u32,
+    lookups_per_second_max: u32,
     replica_queues: BTreeMap<ReplicaId, ReplicaQueue>,
 }
 
@@ -84,36 +89,36 @@ struct ReplicaQueue {
 
 /// An in-flight search for one session ID on the other replicas, shared by all requests that present that ID.
 struct Lookup {
-    id: LookupKey,
+    lookup_key: LookupKey,
     partition: Partition,
     progress: watch::Sender<LookupProgress>,
 }
 
 #[derive(Default)]
 struct LookupProgress {
-    responses: ReplicaPoll,
+    response_tracker: ReplicaResponseTracker,
     /// The number of responses that contained a record and were merged successfully.
-    merged_count: usize,
+    merged_record_count: usize,
 }
 
-impl Lookups {
+impl LookupService {
     /// Creates the lookup service, which starts at most `per_second_max` lookups per second.
     #[must_use]
     pub fn new(
-        replica: Arc<dyn Replica>,
-        peers: Arc<dyn Peers>,
+        local_replica: Arc<dyn Replica>,
+        peer_access: Arc<dyn PeerAccess>,
         membership: MembershipWatch,
         env: Environment,
-        per_second_max: u32,
+        lookups_per_second_max: u32,
     ) -> Arc<Self> {
-        let state = LookupsState {
-            in_flight: BTreeMap::new(),
+        let state = LookupServiceState {
+            in_flight_lookups: BTreeMap::new(),
             negative_cache: NegativeCache::default(),
             rate_limiter: RateLimiter::default(),
-            per_second_max,
+            lookups_per_second_max,
             replica_queues: BTreeMap::new(),
         };
-        Arc::new(Self { replica, peers, membership, env, state: Mutex::new(state) })
+        Arc::new(Self { local_replica, peer_access, membership, env, state: Mutex::new(state) })
     }
 
     /// Queries all other replicas and merges their records, to check whether this node was right to reject a
@@ -125,7 +130,7 @@ impl Lookups {
     /// # Errors
     /// The reason for the miss, if the lookup limits are exceeded, or if the ID is still rejected after all
     /// replicas have responded or `timeout` has elapsed.
-    pub async fn verify_denial<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
+    pub async fn verify_denial_with_replicas<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
         self: &Arc<Self>,
         id: LookupKey,
         timeout: Duration,
@@ -135,18 +140,18 @@ impl Lookups {
             return Err(LookupMiss::Everywhere);
         }
         let Some(mut denial) = check_denial().await else { return Ok(()) };
-        let (partition, empty_poll) = self.new_poll(id.0, |_| false);
+        let (partition, empty_poll) = self.new_response_tracker(id.0, |_| false);
         // An idle session needs no lookup if this node is known to have every region's writes up to the
         // expiry.
         if denial.idle_from_ms.is_some()
-            && self.exclude_fresh_regions(empty_poll.outcome_without_queries(), partition, denial)
+            && self.exclude_up_to_date_regions(empty_poll.outcome_without_queries(), partition, denial)
                 == LookupMiss::Everywhere
         {
             return Err(LookupMiss::Everywhere);
         }
-        let lookup = self.join_or_start_limited(id)?;
+        let lookup = self.join_or_start_lookup_within_limits(id)?;
         let outcome = lookup.wait_until_resolved(timeout, &mut denial, check_denial).await;
-        let outcome = outcome.map_err(|unknown| self.exclude_fresh_regions(unknown, partition, denial));
+        let outcome = outcome.map_err(|miss| self.exclude_up_to_date_regions(miss, partition, denial));
         // Cache only a definite miss. A region that did not respond may still have the session.
         if outcome == Err(LookupMiss::Everywhere) {
             self.state.lock().negative_cache.insert(id, self.env.clock.monotonic());
@@ -157,7 +162,7 @@ impl Lookups {
     /// Queries all other replicas for a record that this node stores only partially, and merges their
     /// responses. Returns as soon as the record is complete, all replicas have responded, or `timeout` has
     /// elapsed.
-    pub async fn complete_partial_record<Judged: Future<Output = bool>>(
+    pub async fn repair_partial_record<Judged: Future<Output = bool>>(
         self: &Arc<Self>,
         id: LookupKey,
         timeout: Duration,
@@ -166,7 +171,7 @@ impl Lookups {
         let is_partial = || async { is_partial().await.then(PossiblyStaleDenial::default) };
         // Ignore the outcome, because the caller checks for itself whether the record is now complete.
         let _ = self
-            .join_or_start(id, false)
+            .join_or_start_lookup(id, false)
             .wait_until_resolved(timeout, &mut PossiblyStaleDenial::default(), is_partial)
             .await;
     }
@@ -174,45 +179,53 @@ impl Lookups {
     /// Returns the result for a locally unknown session ID, if it can be determined without querying other
     /// replicas. That is the case if a recent lookup found nothing, or if the lookup limits are exceeded.
     #[must_use]
-    pub fn immediate_miss(&self, id: &LookupKey) -> Option<LookupMiss> {
-        self.state.lock().find_or_admit(id, self.env.clock.monotonic()).err()
+    pub fn cached_or_rate_limited_miss(&self, id: &LookupKey) -> Option<LookupMiss> {
+        self.state.lock().find_in_flight_or_check_limits(id, self.env.clock.monotonic()).err()
     }
 
     /// Joins the in-flight lookup for a session ID, or starts a new one. Because the ID may be forged, fails
     /// if a recent lookup found nothing or if the lookup limits are exceeded.
-    fn join_or_start_limited(self: &Arc<Self>, id: LookupKey) -> Result<Arc<Lookup>, LookupMiss> {
-        let existing = self.state.lock().find_or_admit(&id, self.env.clock.monotonic())?;
-        Ok(existing.unwrap_or_else(|| self.join_or_start(id, true)))
+    fn join_or_start_lookup_within_limits(
+        self: &Arc<Self>,
+        id: LookupKey,
+    ) -> Result<Arc<Lookup>, LookupMiss> {
+        let existing = self.state.lock().find_in_flight_or_check_limits(&id, self.env.clock.monotonic())?;
+        Ok(existing.unwrap_or_else(|| self.join_or_start_lookup(id, true)))
     }
 
     /// Joins the in-flight lookup for a session ID, or starts a new one without checking the limits.
     ///
     /// If `is_rate_limited` is `true`, a new lookup counts against the rate limit. Lookups that repair
     /// incomplete records pass `false`, because the number of stored records already bounds them.
-    fn join_or_start(self: &Arc<Self>, id: LookupKey, is_rate_limited: bool) -> Arc<Lookup> {
-        let reachable = self.peers.round_trips();
-        let (partition, responses) = self.new_poll(id.0, |replica| reachable.contains_key(&replica));
-        let replicas_to_query: Vec<ReplicaId> = responses.pending_replicas().collect();
-        let progress = watch::Sender::new(LookupProgress { responses, merged_count: 0 });
-        let lookup = Arc::new(Lookup { id, partition, progress });
+    fn join_or_start_lookup(self: &Arc<Self>, lookup_key: LookupKey, is_rate_limited: bool) -> Arc<Lookup> {
+        let reachable = self.peer_access.round_trips();
+        let (partition, response_tracker) =
+            self.new_response_tracker(lookup_key.0, |replica| reachable.contains_key(&replica));
+        let replicas_to_query: Vec<ReplicaId> = response_tracker.pending_replicas().collect();
+        let progress = watch::Sender::new(LookupProgress { response_tracker, merged_record_count: 0 });
+        let lookup = Arc::new(Lookup { lookup_key, partition, progress });
         if replicas_to_query.is_empty() {
             return lookup;
         }
         let mut state = self.state.lock();
         // Check under the lock, because a concurrent request may have started the same lookup in the
         // meantime.
-        if let Some(existing) = state.in_flight.get(&id) {
+        if let Some(existing) = state.in_flight_lookups.get(&lookup_key) {
             return existing.clone();
         }
         if is_rate_limited {
-            state.rate_limiter.debit(self.env.clock.monotonic(), state.per_second_max, 1);
+            state.rate_limiter.record_past_events(
+                self.env.clock.monotonic(),
+                state.lookups_per_second_max,
+                1,
+            );
         }
-        state.in_flight.insert(id, lookup.clone());
+        state.in_flight_lookups.insert(lookup_key, lookup.clone());
         for replica in replicas_to_query {
             let queue = state.replica_queues.entry(replica).or_default();
             queue.queued_lookups.push_back(lookup.clone());
             // At the limit, the running workers pick up the lookup with their next batch.
-            if queue.worker_count < REQUESTS_PER_REPLICA_MAX {
+            if queue.worker_count < CONCURRENT_REQUESTS_PER_REPLICA_MAX {
                 queue.worker_count += 1;
                 self.env.spawn.spawn("replication.lookup", Box::pin(self.clone().run_query_worker(replica)));
             }
@@ -221,28 +234,41 @@ impl Lookups {
     }
 
     /// Returns the key's partition, and a new tracker for the responses of that partition's replicas.
-    fn new_poll(&self, key: Key, is_reachable: impl Fn(ReplicaId) -> bool) -> (Partition, ReplicaPoll) {
+    fn new_response_tracker(
+        &self,
+        key: Key,
+        is_reachable: impl Fn(ReplicaId) -> bool,
+    ) -> (Partition, ReplicaResponseTracker) {
         let layout = self.membership.borrow().layout.clone();
         let partition = key.partition(layout.partition_count);
-        (partition, ReplicaPoll::new(&layout, partition, self.replica.origin().replica, is_reachable))
+        (
+            partition,
+            ReplicaResponseTracker::new(
+                &layout,
+                partition,
+                self.local_replica.origin().replica,
+                is_reachable,
+            ),
+        )
     }
 
     /// Removes from `miss` the regions that cannot have extended the session's idle timeout.
     ///
     /// A session cannot be extended after its idle timeout has expired. If this node has all of a region's
     /// writes up to a later time, that region need not be queried.
-    fn exclude_fresh_regions(
+    fn exclude_up_to_date_regions(
         &self,
         miss: LookupMiss,
         partition: Partition,
         denial: PossiblyStaleDenial,
     ) -> LookupMiss {
         let Some(idle_from_ms) = denial.idle_from_ms else { return miss };
-        let fresh_times = self.peers.fresh_as_of(partition);
+        let fresh_times = self.peer_access.fresh_as_of(partition);
         let now = self.env.clock.now();
         // Allow for skew twice: both the local clock and the clock of the node that accepted a touch may be
         // off.
-        let latest_touch_ms = idle_from_ms.saturating_add(2 * self.replica.clock_bounds().offset_max_ms);
+        let latest_touch_ms =
+            idle_from_ms.saturating_add(2 * self.local_replica.clock_bounds().offset_max_ms);
         miss.exclude_regions(|region| {
             fresh_times.get(region).copied().flatten().is_some_and(|as_of| {
                 let age_ms = now.monotonic.saturating_sub(as_of).as_millis();
@@ -256,7 +282,7 @@ impl Lookups {
         while let Some(lookups) = self.take_next_batch(replica) {
             let mut lookups = Some(lookups);
             while let Some(batch) = lookups.take() {
-                lookups = self.query_batch(replica, batch).await;
+                lookups = self.send_lookup_batch(replica, batch).await;
             }
         }
     }
@@ -270,17 +296,23 @@ impl Lookups {
             queue.worker_count -= 1;
             return None;
         }
-        let count = queue.queued_lookups.len().min(FETCH_KEYS_MAX);
+        let count = queue.queued_lookups.len().min(KEYS_PER_FETCH_MAX);
         Some(queue.queued_lookups.drain(..count).collect())
     }
 
     /// Sends one batch of lookups to a replica, and merges the results. Returns the lookups to retry, whose
     /// records the replica may have omitted because the response was full.
-    async fn query_batch(&self, replica: ReplicaId, lookups: Vec<Arc<Lookup>>) -> Option<Vec<Arc<Lookup>>> {
-        let keys: Vec<Key> = lookups.iter().map(|lookup| lookup.id.0).collect();
-        let round_trip = self.peers.round_trips().get(&replica).copied().unwrap_or_default();
-        let response =
-            tokio::time::timeout(round_trip + UNRESPONSIVE_WAIT_MAX, self.peers.fetch_states(replica, &keys));
+    async fn send_lookup_batch(
+        &self,
+        replica: ReplicaId,
+        lookups: Vec<Arc<Lookup>>,
+    ) -> Option<Vec<Arc<Lookup>>> {
+        let keys: Vec<Key> = lookups.iter().map(|lookup| lookup.lookup_key.0).collect();
+        let round_trip = self.peer_access.round_trips().get(&replica).copied().unwrap_or_default();
+        let response = tokio::time::timeout(
+            round_trip + UNRESPONSIVE_PEER_WAIT_MAX,
+            self.peer_access.fetch_states(replica, &keys),
+        );
         let Ok(Some(response)) = response.await else {
             lookups.iter().for_each(|lookup| self.record_response(lookup, replica, false, false));
             return None;
@@ -310,8 +342,11 @@ impl Lookups {
     }
 
     async fn merge_record(&self, lookup: &Lookup, fetched: PeerRecord) -> bool {
-        let Some((state, covered)) = fetched.into_state() else { return false };
-        let merged = self.replica.merge_states(lookup.partition, vec![(lookup.id.0, state)], covered).await;
+        let Some((state, covered)) = fetched.into_record_and_write_coverage() else { return false };
+        let merged = self
+            .local_replica
+            .merge_states(lookup.partition, vec![(lookup.lookup_key.0, state)], covered)
+            .await;
         merged
             .inspect_err(|error| sojourn_base::debug!(%error, "cannot merge the result of a lookup"))
             .is_ok()
@@ -320,12 +355,12 @@ impl Lookups {
     fn record_response(&self, lookup: &Lookup, replica: ReplicaId, has_responded: bool, has_merged: bool) {
         let mut is_finished = false;
         lookup.progress.send_modify(|progress| {
-            progress.responses.record_response(replica, has_responded);
-            progress.merged_count += usize::from(has_merged);
-            is_finished = progress.responses.outcome().is_some();
+            progress.response_tracker.record_response(replica, has_responded);
+            progress.merged_record_count += usize::from(has_merged);
+            is_finished = progress.response_tracker.final_outcome().is_some();
         });
         if is_finished {
-            self.state.lock().in_flight.remove(&lookup.id);
+            self.state.lock().in_flight_lookups.remove(&lookup.lookup_key);
         }
     }
 }
@@ -350,7 +385,7 @@ impl Lookup {
             loop {
                 let (merged, outcome) = {
                     let progress = progress.borrow_and_update();
-                    (progress.merged_count, progress.responses.outcome())
+                    (progress.merged_record_count, progress.response_tracker.final_outcome())
                 };
                 // Also check once the poll has finished, because regular replication may have delivered the
                 // record in the meantime.
@@ -362,33 +397,37 @@ impl Lookup {
                     return Err(outcome);
                 }
                 if progress.changed().await.is_err() {
-                    return Err(self.progress.borrow().responses.outcome_so_far());
+                    return Err(self.progress.borrow().response_tracker.outcome_so_far());
                 }
             }
         };
         let resolved = tokio::time::timeout(timeout, resolved).await;
-        resolved.unwrap_or_else(|_| Err(self.progress.borrow().responses.outcome_so_far()))
+        resolved.unwrap_or_else(|_| Err(self.progress.borrow().response_tracker.outcome_so_far()))
     }
 }
 
-impl LookupsState {
+impl LookupServiceState {
     /// Returns the in-flight lookup for a session ID, or `None` if a new one may start. Fails if a recent
     /// lookup found nothing, or if the lookup limits are exceeded.
-    fn find_or_admit(&mut self, id: &LookupKey, now: Duration) -> Result<Option<Arc<Lookup>>, LookupMiss> {
-        if let Some(lookup) = self.in_flight.get(id) {
+    fn find_in_flight_or_check_limits(
+        &mut self,
+        id: &LookupKey,
+        now: Duration,
+    ) -> Result<Option<Arc<Lookup>>, LookupMiss> {
+        if let Some(lookup) = self.in_flight_lookups.get(id) {
             return Ok(Some(lookup.clone()));
         }
         if self.negative_cache.contains(id, now) {
             return Err(LookupMiss::Everywhere);
         }
-        let may_start = self.in_flight.len() < LOOKUPS_IN_FLIGHT_MAX
-            && self.rate_limiter.has_capacity(now, self.per_second_max, BURST_S);
+        let may_start = self.in_flight_lookups.len() < LOOKUPS_IN_FLIGHT_MAX
+            && self.rate_limiter.has_capacity(now, self.lookups_per_second_max, RATE_LIMIT_BURST_SECONDS);
         if may_start { Ok(None) } else { Err(LookupMiss::TooMany) }
     }
 }
 
-impl Lookups {
-    #[deprecated(note = "renamed to `verify_denial`")]
+impl LookupService {
+    #[deprecated(note = "renamed to `verify_denial_with_replicas`")]
     #[doc(hidden)]
     pub async fn ask<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
         self: &Arc<Self>,
@@ -396,10 +435,10 @@ impl Lookups {
         timeout: Duration,
         check_denial: impl Fn() -> Judged,
     ) -> Result<(), LookupMiss> {
-        self.verify_denial(id, timeout, check_denial).await
+        self.verify_denial_with_replicas(id, timeout, check_denial).await
     }
 
-    #[deprecated(note = "renamed to `complete_partial_record`")]
+    #[deprecated(note = "renamed to `repair_partial_record`")]
     #[doc(hidden)]
     pub async fn complete<Judged: Future<Output = bool>>(
         self: &Arc<Self>,
@@ -407,12 +446,16 @@ impl Lookups {
         timeout: Duration,
         is_partial: impl Fn() -> Judged,
     ) {
-        self.complete_partial_record(id, timeout, is_partial).await
+        self.repair_partial_record(id, timeout, is_partial).await
     }
 
-    #[deprecated(note = "renamed to `immediate_miss`")]
+    #[deprecated(note = "renamed to `cached_or_rate_limited_miss`")]
     #[doc(hidden)]
     pub fn known(&self, id: &LookupKey) -> Option<LookupMiss> {
-        self.immediate_miss(id)
+        self.cached_or_rate_limited_miss(id)
     }
 }
+
+#[deprecated(note = "renamed to `LookupService`")]
+#[doc(hidden)]
+pub type Lookups = LookupService;

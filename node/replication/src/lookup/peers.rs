@@ -12,7 +12,7 @@ use crate::fetch::{FetchScope, PeerRecord};
 /// Gives session lookups access to other replicas: their round-trip times, their records, and how recently
 /// this node was up to date with them.
 #[async_trait]
-pub trait Peers: Send + Sync + 'static {
+pub trait PeerAccess: Send + Sync + 'static {
     /// Returns the expected round-trip time to each peer that is not considered down.
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration>;
 
@@ -27,10 +27,10 @@ pub trait Peers: Send + Sync + 'static {
 }
 
 #[async_trait]
-impl Peers for Replication {
+impl PeerAccess for Replication {
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration> {
-        let now = self.shared.env.clock.monotonic();
-        self.shared.state.lock().core.round_trips(now)
+        let now = self.context.env.clock.monotonic();
+        self.context.state.lock().core.round_trip_times(now)
     }
 
     fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
@@ -38,9 +38,13 @@ impl Peers for Replication {
     }
 
     async fn fetch_states(&self, from: ReplicaId, keys: &[Key]) -> Option<Vec<PeerRecord>> {
-        let fetched = self.shared.fetch_from(from, keys, FetchScope::State).await;
+        let fetched = self.context.fetch_from_replica(from, keys, FetchScope::State).await;
         let fetched = fetched
             .inspect_err(|error| sojourn_base::debug!(peer = %from, %error, "lookup on a peer failed"));
         fetched.ok().map(|(_, fetched)| fetched)
     }
 }
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::PeerAccess as Peers;

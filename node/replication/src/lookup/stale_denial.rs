@@ -27,7 +27,7 @@ pub struct PossiblyStaleDenial {
 ///
 /// `policy_deadline_ms` maps the time of the session's last use to the expiry time under the namespace's
 /// current policy. All times are in milliseconds since the Unix epoch.
-pub fn check_denial_staleness(
+pub fn detect_possibly_stale_denial(
     record: Option<&SessionView<'_>>,
     presented: &SecretHash,
     now_ms: u64,
@@ -54,7 +54,7 @@ pub fn check_denial_staleness(
 #[doc(hidden)]
 pub type Doubt = PossiblyStaleDenial;
 
-#[deprecated(note = "renamed to `check_denial_staleness`")]
+#[deprecated(note = "renamed to `detect_possibly_stale_denial`")]
 #[doc(hidden)]
 pub fn doubt(
     record: Option<&SessionView<'_>>,
@@ -62,7 +62,7 @@ pub fn doubt(
     now_ms: u64,
     policy_deadline_ms: impl Fn(u64) -> Option<u64>,
 ) -> Option<PossiblyStaleDenial> {
-    check_denial_staleness(record, presented, now_ms, policy_deadline_ms)
+    detect_possibly_stale_denial(record, presented, now_ms, policy_deadline_ms)
 }
 
 #[cfg(test)]
@@ -90,7 +90,7 @@ mod tests {
             absolute_deadline_ms,
             idle_timeout_ms,
             generation: Default::default(),
-            tag: 0,
+            logout_rule_tag: 0,
         };
         Session::new(birth)
     }
@@ -113,13 +113,13 @@ mod tests {
         let limits = DecodeLimits::default();
         let view = SessionView::open(&record, &limits).unwrap();
         let tightened_ms = |last_seen_ms: u64| Some(last_seen_ms.saturating_add(timeout_ms?));
-        check_denial_staleness(Some(&view), presented, now_ms, tightened_ms).is_some()
+        detect_possibly_stale_denial(Some(&view), presented, now_ms, tightened_ms).is_some()
     }
 
     #[test]
     fn denial_is_possibly_stale_only_if_a_peer_could_overturn_it() {
-        let first = SecretHash::FIRST;
-        assert!(check_denial_staleness(None, &first, 0, |_| None).is_some(), "nothing is held");
+        let first = SecretHash::ORIGINAL_ID;
+        assert!(detect_possibly_stale_denial(None, &first, 0, |_| None).is_some(), "nothing is held");
         assert!(!is_possibly_stale(&session(), &first, 1_999, None), "it is live");
         assert!(is_possibly_stale(&session(), &first, 2_000, None), "it may have been used elsewhere");
         assert!(!is_possibly_stale(&session(), &first, 9_000, None), "its absolute deadline never moves");
@@ -138,13 +138,13 @@ mod tests {
 
     #[test]
     fn tightened_policy_denial_is_possibly_stale_only_for_idle_timeout() {
-        assert!(is_possibly_stale(&session(), &SecretHash::FIRST, 1_500, Some(500)));
-        assert!(!is_possibly_stale(&session(), &SecretHash::FIRST, 1_499, Some(500)));
+        assert!(is_possibly_stale(&session(), &SecretHash::ORIGINAL_ID, 1_500, Some(500)));
+        assert!(!is_possibly_stale(&session(), &SecretHash::ORIGINAL_ID, 1_499, Some(500)));
         let record = session().encode();
         let limits = DecodeLimits::default();
         let view = SessionView::open(&record, &limits).unwrap();
         let doubt = |ends_ms: fn(u64) -> Option<u64>| {
-            check_denial_staleness(Some(&view), &SecretHash::FIRST, 1_500, ends_ms)
+            detect_possibly_stale_denial(Some(&view), &SecretHash::ORIGINAL_ID, 1_500, ends_ms)
         };
         assert_eq!(doubt(|_| Some(1_500)), None, "whenever it was used");
         let idle = |last_seen_ms: u64| Some(last_seen_ms.saturating_add(400));

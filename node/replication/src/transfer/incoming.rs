@@ -7,8 +7,8 @@ use sojourn_model::session::{Dot, Key, Partition, RetiredOrigins, VersionVector}
 use sojourn_proto::replication::v1 as pb;
 use sojourn_storage::engine::WriteCoverage;
 
-use super::SKETCH_SCAN_PAGE_SIZE;
-use super::sketch::{SYMBOL_BYTES, SYMBOLS_MIN, Sketch};
+use super::RECORDS_PER_SKETCH_SCAN;
+use super::sketch::{ENCODED_SYMBOL_BYTES, SYMBOLS_PER_SKETCH_MIN, Sketch};
 use crate::fetch::FetchError;
 use crate::replica::Replica;
 use crate::vectors;
@@ -18,20 +18,25 @@ use crate::vectors;
 const CONFIRMATIONS_PER_ORIGIN_MAX: u64 = 1_024;
 
 /// The receiving side of a partition transfer.
-pub struct TransferIn<'a> {
-    replica: &'a dyn Replica,
+pub struct IncomingTransfer<'a> {
+    local_replica: &'a dyn Replica,
     partition: Partition,
-    initial_vector: VersionVector,
+    vector_before_transfer: VersionVector,
     /// The compact summary (sketch) of this replica's records, and how many of its cells (symbols) have been
     /// sent to the peer. `None` if no summary was built.
-    sketch: Option<(Sketch, usize)>,
+    sketch_and_sent_symbol_count: Option<(Sketch, usize)>,
 }
 
-impl<'a> TransferIn<'a> {
+impl<'a> IncomingTransfer<'a> {
     /// Starts receiving `partition` into `replica`.
     #[must_use]
-    pub fn new(replica: &'a dyn Replica, partition: Partition) -> Self {
-        Self { replica, partition, initial_vector: replica.vector(partition), sketch: None }
+    pub fn new(local_replica: &'a dyn Replica, partition: Partition) -> Self {
+        Self {
+            local_replica,
+            partition,
+            vector_before_transfer: local_replica.vector(partition),
+            sketch_and_sent_symbol_count: None,
+        }
     }
 
     /// Builds a compact summary (sketch) of this replica's records, so that the sender can omit identical
@@ -40,28 +45,29 @@ impl<'a> TransferIn<'a> {
     /// # Errors
     /// Fails if the engine cannot read its records.
     pub async fn build_sketch(&mut self, seed: u64) -> Result<Option<pb::ReconcileRequest>, FetchError> {
-        let records = self.replica.record_count(self.partition);
+        let records = self.local_replica.record_count(self.partition);
         if records == 0 {
             return Ok(None);
         }
         // Leave partial records out of the sketch, so that the peer sends them. A record that was lost on
         // disk counts as restored only once a peer has sent it, even if the bytes are equal.
-        let partials: BTreeSet<Key> = self.replica.partials(self.partition, usize::MAX).into_iter().collect();
+        let partials: BTreeSet<Key> =
+            self.local_replica.partials(self.partition, usize::MAX).into_iter().collect();
         let mut sketch = Sketch::new(seed, records);
         let mut after = None;
         loop {
-            let page = self.replica.scan(self.partition, after, SKETCH_SCAN_PAGE_SIZE).await?;
+            let page = self.local_replica.scan(self.partition, after, RECORDS_PER_SKETCH_SCAN).await?;
             page.iter()
                 .filter(|(key, _)| !partials.contains(key))
-                .for_each(|(key, record)| sketch.add(*key, record));
-            after = page.last().filter(|_| page.len() == SKETCH_SCAN_PAGE_SIZE).map(|(key, _)| *key);
+                .for_each(|(key, record)| sketch.add_record(*key, record));
+            after = page.last().filter(|_| page.len() == RECORDS_PER_SKETCH_SCAN).map(|(key, _)| *key);
             if after.is_none() {
                 break;
             }
         }
-        self.sketch = Some((sketch, 0));
+        self.sketch_and_sent_symbol_count = Some((sketch, 0));
         let partition = self.partition.0.into();
-        Ok(self.next_symbols_request(SYMBOLS_MIN).map(|request| pb::ReconcileRequest {
+        Ok(self.build_request_with_next_symbols(SYMBOLS_PER_SKETCH_MIN).map(|request| pb::ReconcileRequest {
             partition,
             seed,
             records,
@@ -71,14 +77,19 @@ impl<'a> TransferIn<'a> {
 
     /// Returns a request with the next part of this replica's record summary, if the sender has asked for
     /// more in `chunk`.
-    pub fn requested_symbols(&mut self, chunk: &pb::TransferChunk) -> Option<pb::ReconcileRequest> {
-        self.next_symbols_request(usize::try_from(chunk.symbols_wanted).ok().filter(|wanted| *wanted > 0)?)
+    pub fn reply_with_requested_symbols(
+        &mut self,
+        chunk: &pb::TransferChunk,
+    ) -> Option<pb::ReconcileRequest> {
+        self.build_request_with_next_symbols(
+            usize::try_from(chunk.symbols_wanted).ok().filter(|wanted| *wanted > 0)?,
+        )
     }
 
-    fn next_symbols_request(&mut self, count: usize) -> Option<pb::ReconcileRequest> {
-        let (sketch, sent_count) = self.sketch.as_mut()?;
-        let symbols = sketch.encode(*sent_count, count);
-        *sent_count += symbols.len() / SYMBOL_BYTES;
+    fn build_request_with_next_symbols(&mut self, count: usize) -> Option<pb::ReconcileRequest> {
+        let (sketch, sent_count) = self.sketch_and_sent_symbol_count.as_mut()?;
+        let symbols = sketch.encode_symbols(*sent_count, count);
+        *sent_count += symbols.len() / ENCODED_SYMBOL_BYTES;
         Some(pb::ReconcileRequest { symbols, ..pb::ReconcileRequest::default() })
     }
 
@@ -93,7 +104,9 @@ impl<'a> TransferIn<'a> {
         chunk: pb::TransferChunk,
     ) -> Result<Option<Vec<(Partition, Dot)>>, FetchError> {
         let states = decode_key_state_pairs(chunk.keys_and_states)?;
-        let decode = |vector| vectors::decode_one(vector, self.partition).map_err(|_| FetchError::Malformed);
+        let decode = |vector| {
+            vectors::decode_single_partition(vector, self.partition).map_err(|_| FetchError::Malformed)
+        };
         let seen = decode(chunk.seen)?;
         // Only the last chunk advances the version vector, because the sender's vector describes the transfer
         // as a whole.
@@ -101,22 +114,26 @@ impl<'a> TransferIn<'a> {
             true => WriteCoverage::Partition { whole: decode(chunk.vector)?, seen },
             false => WriteCoverage::Unknown { seen },
         };
-        self.replica.merge_states(self.partition, states, covered).await?;
+        self.local_replica.merge_states(self.partition, states, covered).await?;
         if !chunk.last {
             return Ok(None);
         }
-        self.replica.retire_origins(self.partition, RetiredOrigins::from_vector(&decode(chunk.floors)?));
+        self.local_replica
+            .retire_origins(self.partition, RetiredOrigins::from_vector(&decode(chunk.floors)?));
         // Persist before confirming. Transferred records are not in the log, so a log sync does not make them
         // durable.
-        self.replica.persist().await?;
-        Ok(Some(self.dots_to_confirm()))
+        self.local_replica.persist().await?;
+        Ok(Some(self.writes_to_confirm()))
     }
 
-    fn dots_to_confirm(&self) -> Vec<(Partition, Dot)> {
-        let current_vector = self.replica.vector(self.partition);
+    fn writes_to_confirm(&self) -> Vec<(Partition, Dot)> {
+        let current_vector = self.local_replica.vector(self.partition);
         let newest = current_vector.dots.into_iter().flat_map(|(origin, last)| {
-            let first =
-                self.initial_vector.get(&origin).max(last.saturating_sub(CONFIRMATIONS_PER_ORIGIN_MAX)) + 1;
+            let first = self
+                .vector_before_transfer
+                .get(&origin)
+                .max(last.saturating_sub(CONFIRMATIONS_PER_ORIGIN_MAX))
+                + 1;
             (first..=last).map(move |seq| (self.partition, Dot { origin, seq }))
         });
         newest.collect()
@@ -133,10 +150,14 @@ fn decode_key_state_pairs(keys_and_states: Vec<Bytes>) -> Result<Vec<(Key, Bytes
     Ok(pairs)
 }
 
-impl<'a> TransferIn<'a> {
+impl<'a> IncomingTransfer<'a> {
     #[deprecated(note = "renamed to `merge_chunk`")]
     #[doc(hidden)]
     pub async fn take(&self, chunk: pb::TransferChunk) -> Result<Option<Vec<(Partition, Dot)>>, FetchError> {
         self.merge_chunk(chunk).await
     }
 }
+
+#[deprecated(note = "renamed to `IncomingTransfer`")]
+#[doc(hidden)]
+pub type TransferIn<'a> = IncomingTransfer<'a>;

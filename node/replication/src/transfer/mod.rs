@@ -11,12 +11,17 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use incoming::TransferIn;
-pub use outgoing::TransferOut;
+pub use incoming::IncomingTransfer;
+pub use outgoing::OutgoingTransfer;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {self::incoming::TransferIn, self::outgoing::TransferOut};
 
 /// The number of records read from the engine per scan while building a sketch, the compact summary that
 /// replicas compare to find differing records.
-const SKETCH_SCAN_PAGE_SIZE: usize = 256;
+const RECORDS_PER_SKETCH_SCAN: usize = 256;
 
 /// An error that makes the sender abort a transfer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,5 +29,5 @@ pub enum TransferError {
     /// The receiver sent parts of its record summary (sketch symbols) that are malformed or were not
     /// requested.
     #[error("the reconciliation symbols are malformed or were not requested")]
-    InvalidSymbols,
+    InvalidSketchSymbols,
 }

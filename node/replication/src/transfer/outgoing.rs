@@ -8,12 +8,12 @@ use sojourn_model::session::{Key, Partition, RetiredOrigins, VersionVector};
 use sojourn_proto::replication::v1 as pb;
 
 use super::sketch::Sketch;
-use super::{SKETCH_SCAN_PAGE_SIZE, TransferError};
+use super::{RECORDS_PER_SKETCH_SCAN, TransferError};
 use crate::replica::{Replica, ReplicaError};
 use crate::vectors;
 
 /// Number of records read from the engine per scan while sending a partition.
-const SCAN_PAGE_SIZE: usize = 64;
+const RECORDS_PER_SCAN: usize = 64;
 
 /// The number of engine scans after which the sender emits an empty chunk while it is still summarizing its
 /// records. The chunk keeps the receiver from timing out.
@@ -21,15 +21,15 @@ const SCANS_PER_KEEPALIVE_CHUNK: usize = 64;
 
 /// If the sender cannot yet tell which records differ, it requests this many times the summary cells
 /// (symbols) that it has received so far. Saving round trips matters more than sending a few extra symbols.
-const SYMBOL_GROWTH_FACTOR: usize = 3;
+const SYMBOL_REQUEST_GROWTH_FACTOR: usize = 3;
 
 /// The sending side of a partition transfer. It produces the records in chunks of limited size.
-pub struct TransferOut {
-    replica: Arc<dyn Replica>,
+pub struct OutgoingTransfer {
+    local_replica: Arc<dyn Replica>,
     partition: Partition,
     chunk_bytes_max: usize,
-    initial_vector: VersionVector,
-    retired_floors: RetiredOrigins,
+    vector_before_transfer: VersionVector,
+    retired_origins: RetiredOrigins,
     phase: TransferPhase,
     /// Records that have been read from the engine but not yet sent.
     buffered_records: VecDeque<(Key, Bytes)>,
@@ -38,50 +38,50 @@ pub struct TransferOut {
     /// The keys of records that were incomplete on this node at some time during the transfer. A scan may
     /// have skipped them although `vector_before_transfer` covers their writes, so the last chunk lists them
     /// for the receiver to fetch elsewhere.
-    partial_keys: BTreeSet<Key>,
+    partial_record_keys: BTreeSet<Key>,
 }
 
 enum TransferPhase {
     /// The sender is scanning its records and XORing them into the receiver's summary (sketch), so that equal
     /// records cancel out.
-    Sketching {
+    BuildingSketch {
         sketch: Sketch,
-        symbols_received: usize,
+        received_symbol_count: usize,
     },
-    AwaitingSymbols {
+    AwaitingSketchSymbols {
         sketch: Sketch,
-        symbols_received: usize,
+        received_symbol_count: usize,
     },
     /// The sender is sending only the records with these keys. All other records were equal on both replicas
     /// when they were scanned, so the receiver already has their writes up to `vector_before_transfer`.
-    SendingDifferences(BTreeSet<Key>),
-    SendingAll,
+    SendingDifferingRecords(BTreeSet<Key>),
+    SendingAllRecords,
     Done,
 }
 
-impl TransferOut {
+impl OutgoingTransfer {
     /// Starts sending `partition`. The transfer includes all records, unless the receiver provides a summary
     /// of the records that it already has.
     #[must_use]
-    pub fn new(replica: Arc<dyn Replica>, partition: Partition, chunk_bytes_max: usize) -> Self {
+    pub fn new(local_replica: Arc<dyn Replica>, partition: Partition, chunk_bytes_max: usize) -> Self {
         // Read the vector before the first record, so that the records contain every write that the vector
         // includes.
-        let initial_vector = replica.vector(partition);
+        let vector_before_transfer = local_replica.vector(partition);
         // Read the floors after the vector, so that an origin that is retired in between appears in both
         // rather than in neither.
-        let retired_floors = replica.retired_origins(partition);
-        let partial_keys = replica.partials(partition, usize::MAX).into_iter().collect();
+        let retired_origins = local_replica.retired_origins(partition);
+        let partial_record_keys = local_replica.partials(partition, usize::MAX).into_iter().collect();
         let buffered_records = VecDeque::new();
         Self {
-            replica,
+            local_replica,
             partition,
             chunk_bytes_max,
-            initial_vector,
-            retired_floors,
-            phase: TransferPhase::SendingAll,
+            vector_before_transfer,
+            retired_origins,
+            phase: TransferPhase::SendingAllRecords,
             buffered_records,
             scan_cursor: None,
-            partial_keys,
+            partial_record_keys,
         }
     }
 
@@ -91,26 +91,33 @@ impl TransferOut {
     ///
     /// # Errors
     /// Fails if the symbols are malformed or were not requested.
-    pub fn handle_request(&mut self, request: &pb::ReconcileRequest) -> Result<(), TransferError> {
-        let is_first = matches!(self.phase, TransferPhase::SendingAll) && self.scan_cursor.is_none();
+    pub fn handle_reconcile_request(&mut self, request: &pb::ReconcileRequest) -> Result<(), TransferError> {
+        let is_first = matches!(self.phase, TransferPhase::SendingAllRecords) && self.scan_cursor.is_none();
         // If the receiver lacks more than half of the records, send them all. Finding the equal ones is not
         // worth a scan.
-        if is_first && self.replica.record_count(self.partition) / 2 > request.records {
+        if is_first && self.local_replica.record_count(self.partition) / 2 > request.records {
             return Ok(());
         }
-        let (mut sketch, symbols_received) = match std::mem::replace(&mut self.phase, TransferPhase::Done) {
-            TransferPhase::SendingAll if is_first => (Sketch::new(request.seed, request.records), 0),
-            TransferPhase::AwaitingSymbols { sketch, symbols_received } => (sketch, symbols_received),
-            _ => return Err(TransferError::InvalidSymbols),
-        };
-        let symbols_received = symbols_received
-            + sketch.subtract(symbols_received, &request.symbols).ok_or(TransferError::InvalidSymbols)?;
+        let (mut sketch, received_symbol_count) =
+            match std::mem::replace(&mut self.phase, TransferPhase::Done) {
+                TransferPhase::SendingAllRecords if is_first => {
+                    (Sketch::new(request.seed, request.records), 0)
+                }
+                TransferPhase::AwaitingSketchSymbols { sketch, received_symbol_count } => {
+                    (sketch, received_symbol_count)
+                }
+                _ => return Err(TransferError::InvalidSketchSymbols),
+            };
+        let received_symbol_count = received_symbol_count
+            + sketch
+                .subtract_encoded_symbols(received_symbol_count, &request.symbols)
+                .ok_or(TransferError::InvalidSketchSymbols)?;
         // The first symbols cannot be decoded yet, because this replica's records must be scanned into the
         // sketch first.
         self.phase = if is_first {
-            TransferPhase::Sketching { sketch, symbols_received }
+            TransferPhase::BuildingSketch { sketch, received_symbol_count }
         } else {
-            phase_after_decoding(sketch, symbols_received)
+            decode_sketch_into_next_phase(sketch, received_symbol_count)
         };
         Ok(())
     }
@@ -119,8 +126,8 @@ impl TransferOut {
     /// If so, pass the receiver's next request to [`Self::handle_reconcile_request`] before producing another
     /// chunk.
     #[must_use]
-    pub fn awaits_symbols(&self) -> bool {
-        matches!(self.phase, TransferPhase::AwaitingSymbols { .. })
+    pub fn is_awaiting_sketch_symbols(&self) -> bool {
+        matches!(self.phase, TransferPhase::AwaitingSketchSymbols { .. })
     }
 
     /// Returns the next chunk, or `None` after the last one. A chunk can exceed `chunk_bytes_max` by one
@@ -129,41 +136,41 @@ impl TransferOut {
     ///
     /// # Errors
     /// Fails if the engine cannot read its records.
-    pub async fn next(&mut self) -> Result<Option<pb::TransferChunk>, ReplicaError> {
-        self.continue_sketch().await?;
+    pub async fn next_chunk(&mut self) -> Result<Option<pb::TransferChunk>, ReplicaError> {
+        self.continue_building_sketch().await?;
         Ok(match &self.phase {
-            TransferPhase::Sketching { .. } => Some(pb::TransferChunk::default()),
-            TransferPhase::AwaitingSymbols { symbols_received, .. } => {
+            TransferPhase::BuildingSketch { .. } => Some(pb::TransferChunk::default()),
+            TransferPhase::AwaitingSketchSymbols { received_symbol_count, .. } => {
                 let symbols_wanted =
-                    u32::try_from(symbols_received * SYMBOL_GROWTH_FACTOR).unwrap_or(u32::MAX);
+                    u32::try_from(received_symbol_count * SYMBOL_REQUEST_GROWTH_FACTOR).unwrap_or(u32::MAX);
                 Some(pb::TransferChunk { symbols_wanted, ..pb::TransferChunk::default() })
             }
-            TransferPhase::SendingDifferences(_) | TransferPhase::SendingAll => {
+            TransferPhase::SendingDifferingRecords(_) | TransferPhase::SendingAllRecords => {
                 Some(self.build_records_chunk().await?)
             }
             TransferPhase::Done => None,
         })
     }
 
-    async fn continue_sketch(&mut self) -> Result<(), ReplicaError> {
+    async fn continue_building_sketch(&mut self) -> Result<(), ReplicaError> {
         for _ in 0..SCANS_PER_KEEPALIVE_CHUNK {
-            if !matches!(self.phase, TransferPhase::Sketching { .. }) {
+            if !matches!(self.phase, TransferPhase::BuildingSketch { .. }) {
                 break;
             }
-            let page = self.scan_next_page(SKETCH_SCAN_PAGE_SIZE).await?;
-            let TransferPhase::Sketching { mut sketch, symbols_received } =
+            let page = self.scan_next_page(RECORDS_PER_SKETCH_SCAN).await?;
+            let TransferPhase::BuildingSketch { mut sketch, received_symbol_count } =
                 std::mem::replace(&mut self.phase, TransferPhase::Done)
             else {
                 break;
             };
-            page.iter().for_each(|(key, record)| sketch.add(*key, record));
-            self.phase = if page.len() < SKETCH_SCAN_PAGE_SIZE {
+            page.iter().for_each(|(key, record)| sketch.add_record(*key, record));
+            self.phase = if page.len() < RECORDS_PER_SKETCH_SCAN {
                 // The scan is complete. Reset the cursor, in case the transfer falls back to sending all
                 // records.
                 self.scan_cursor = None;
-                phase_after_decoding(sketch, symbols_received)
+                decode_sketch_into_next_phase(sketch, received_symbol_count)
             } else {
-                TransferPhase::Sketching { sketch, symbols_received }
+                TransferPhase::BuildingSketch { sketch, received_symbol_count }
             };
         }
         Ok(())
@@ -184,15 +191,15 @@ impl TransferOut {
                 None => chunk.last = true,
             }
         }
-        let encode = |vector: &VersionVector| vectors::encode_one(self.partition, vector).into();
+        let encode = |vector: &VersionVector| vectors::encode_single_partition(self.partition, vector).into();
         // Read the upper bound after the records, because they may contain any write that had arrived by
         // then.
-        chunk.seen = encode(&self.replica.seen_in_records(self.partition));
+        chunk.seen = encode(&self.local_replica.seen_in_records(self.partition));
         if chunk.last {
-            chunk.vector = encode(&self.initial_vector);
-            chunk.floors = encode(&self.retired_floors.to_vector());
+            chunk.vector = encode(&self.vector_before_transfer);
+            chunk.floors = encode(&self.retired_origins.to_vector());
             // An empty state tells the receiver to fetch that record from another replica.
-            for key in std::mem::take(&mut self.partial_keys) {
+            for key in std::mem::take(&mut self.partial_record_keys) {
                 chunk.keys_and_states.extend([Bytes::copy_from_slice(&key.0), Bytes::new()]);
             }
             self.phase = TransferPhase::Done;
@@ -202,39 +209,52 @@ impl TransferOut {
 
     /// Reads at least one record into `buffered_records`, unless no record is left.
     async fn refill_buffer(&mut self) -> Result<(), ReplicaError> {
-        let TransferPhase::SendingDifferences(keys) = &mut self.phase else {
-            self.buffered_records = self.scan_next_page(SCAN_PAGE_SIZE).await?.into();
+        let TransferPhase::SendingDifferingRecords(keys) = &mut self.phase else {
+            self.buffered_records = self.scan_next_page(RECORDS_PER_SCAN).await?.into();
             return Ok(());
         };
         // Keep going until a record is found, because some keys belong to records that only the receiver has.
         while self.buffered_records.is_empty()
             && let Some(key) = keys.pop_first()
         {
-            self.buffered_records.extend(self.replica.encoded_record(key).await?.map(|record| (key, record)));
+            self.buffered_records
+                .extend(self.local_replica.encoded_record(key).await?.map(|record| (key, record)));
         }
-        self.partial_keys.extend(self.replica.partials(self.partition, usize::MAX));
+        self.partial_record_keys.extend(self.local_replica.partials(self.partition, usize::MAX));
         Ok(())
     }
 
     async fn scan_next_page(&mut self, items_max: usize) -> Result<Vec<(Key, Bytes)>, ReplicaError> {
-        let page = self.replica.scan(self.partition, self.scan_cursor, items_max).await?;
+        let page = self.local_replica.scan(self.partition, self.scan_cursor, items_max).await?;
         self.scan_cursor = page.last().map(|(key, _)| *key).or(self.scan_cursor);
         // A record can become partial at any time during the transfer, so collect the partial keys after
         // every page.
-        self.partial_keys.extend(self.replica.partials(self.partition, usize::MAX));
+        self.partial_record_keys.extend(self.local_replica.partials(self.partition, usize::MAX));
         Ok(page)
     }
 }
 
-/// Tries to find the differing records from the first `symbols_received` cells of `sketch`, and returns the
+/// Tries to find the differing records from the first `received_symbol_count` cells of `sketch`, and returns the
 /// transfer's next phase. Those cells must already combine the records of both replicas. Falls back to
 /// sending all records if even the whole sketch is not enough.
-fn phase_after_decoding(sketch: Sketch, symbols_received: usize) -> TransferPhase {
-    match sketch.differing_keys(symbols_received) {
-        Some(keys) => TransferPhase::SendingDifferences(keys),
-        None if symbols_received < sketch.len() => {
-            TransferPhase::AwaitingSymbols { sketch, symbols_received }
+fn decode_sketch_into_next_phase(sketch: Sketch, received_symbol_count: usize) -> TransferPhase {
+    match sketch.differing_keys(received_symbol_count) {
+        Some(keys) => TransferPhase::SendingDifferingRecords(keys),
+        None if received_symbol_count < sketch.len() => {
+            TransferPhase::AwaitingSketchSymbols { sketch, received_symbol_count }
         }
-        None => TransferPhase::SendingAll,
+        None => TransferPhase::SendingAllRecords,
+    }
+}
+
+#[deprecated(note = "renamed to `OutgoingTransfer`")]
+#[doc(hidden)]
+pub type TransferOut = OutgoingTransfer;
+
+impl OutgoingTransfer {
+    #[deprecated(note = "renamed to `next_chunk`")]
+    #[doc(hidden)]
+    pub async fn next(&mut self) -> Result<Option<pb::TransferChunk>, ReplicaError> {
+        self.next_chunk().await
     }
 }

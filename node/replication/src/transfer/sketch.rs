@@ -14,47 +14,51 @@ use bytes::{Buf, BufMut, Bytes};
 use sojourn_model::session::Key;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-pub(super) const SYMBOL_BYTES: usize = 32;
+pub(super) const ENCODED_SYMBOL_BYTES: usize = 32;
 
 /// The number of sketch cells (symbols) that the receiver sends in its first request. That is usually enough
 /// to find one changed record.
-pub(super) const SYMBOLS_MIN: usize = 8;
+pub(super) const SYMBOLS_PER_SKETCH_MIN: usize = 8;
 
 /// The maximum number of cells (symbols) in the summary of a partition's records. They take 2 MiB, and can
 /// identify about 23,000 changed records. If more records differ, the whole partition is sent.
-const SYMBOLS_MAX: usize = 1 << 16;
+const SYMBOLS_PER_SKETCH_MAX: usize = 1 << 16;
 
 /// One cell of an invertible Bloom lookup table that summarizes a partition's records. It is the XOR of
 /// several items, each of which is a record's key and a hash of that record.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Symbol {
-    key: u128,
-    record_hash: u64,
+struct SketchSymbol {
+    xor_of_keys: u128,
+    xor_of_record_hashes: u64,
     /// The XOR of the checksums of all items in this cell. It matches the hash of the other two fields only
     /// if the cell contains exactly one item.
-    checksum: u64,
+    xor_of_checksums: u64,
 }
 
-impl Symbol {
-    fn from_item(key: u128, record_hash: u64) -> Self {
-        Self { key, record_hash, checksum: xxh3_64_with_seed(&key.to_be_bytes(), record_hash) }
+impl SketchSymbol {
+    fn from_item(xor_of_keys: u128, xor_of_record_hashes: u64) -> Self {
+        Self {
+            xor_of_keys,
+            xor_of_record_hashes,
+            xor_of_checksums: xxh3_64_with_seed(&xor_of_keys.to_be_bytes(), xor_of_record_hashes),
+        }
     }
 
     fn has_single_item(self) -> bool {
-        self != Self::default() && self == Self::from_item(self.key, self.record_hash)
+        self != Self::default() && self == Self::from_item(self.xor_of_keys, self.xor_of_record_hashes)
     }
 
     fn xor(&mut self, other: Self) {
-        self.key ^= other.key;
-        self.record_hash ^= other.record_hash;
-        self.checksum ^= other.checksum;
+        self.xor_of_keys ^= other.xor_of_keys;
+        self.xor_of_record_hashes ^= other.xor_of_record_hashes;
+        self.xor_of_checksums ^= other.xor_of_checksums;
     }
 
     /// Returns the indexes of the sketch cells that this item is XORed into, in ascending order. Cell `i` is
     /// chosen with probability `1 / (1 + i / 2)`. `self` must contain exactly one item.
     fn symbol_indexes(self) -> impl Iterator<Item = usize> {
         // Seed the sequence from the item, so that both replicas map the item to the same symbols.
-        let mut random = self.checksum;
+        let mut random = self.xor_of_checksums;
         std::iter::successors(Some(0_usize), move |index| {
             random = xxh3_64(&random.to_le_bytes());
             // IEEE 754 defines these operations exactly, so all nodes compute the same indexes.
@@ -70,23 +74,25 @@ pub(super) struct Sketch {
     /// The seed for record hashes. Each transfer uses a new seed, so that a hash collision cannot hide the
     /// same difference twice.
     seed: u64,
-    symbols: Vec<Symbol>,
+    symbols: Vec<SketchSymbol>,
 }
 
 impl Sketch {
     /// Creates an empty sketch, sized for a receiver that has `record_count` records. A larger sketch would
     /// not help: if this size is too small to find the differences, sending all records costs about as much.
     pub(super) fn new(seed: u64, record_count: u64) -> Self {
-        let len = usize::try_from(record_count).unwrap_or(usize::MAX).clamp(SYMBOLS_MIN, SYMBOLS_MAX);
-        Self { seed, symbols: vec![Symbol::default(); len] }
+        let len = usize::try_from(record_count)
+            .unwrap_or(usize::MAX)
+            .clamp(SYMBOLS_PER_SKETCH_MIN, SYMBOLS_PER_SKETCH_MAX);
+        Self { seed, symbols: vec![SketchSymbol::default(); len] }
     }
 
     pub(super) fn len(&self) -> usize {
         self.symbols.len()
     }
 
-    pub(super) fn add(&mut self, key: Key, record: &[u8]) {
-        let item = Symbol::from_item(u128::from_be_bytes(key.0), xxh3_64_with_seed(record, self.seed));
+    pub(super) fn add_record(&mut self, key: Key, record: &[u8]) {
+        let item = SketchSymbol::from_item(u128::from_be_bytes(key.0), xxh3_64_with_seed(record, self.seed));
         let len = self.len();
         item.symbol_indexes()
             .take_while(|index| *index < len)
@@ -94,12 +100,12 @@ impl Sketch {
     }
 
     /// Encodes up to `count` of the sketch's cells for sending, starting at index `first`.
-    pub(super) fn encode(&self, first: usize, count: usize) -> Bytes {
+    pub(super) fn encode_symbols(&self, first: usize, count: usize) -> Bytes {
         let mut out = Vec::new();
         for symbol in self.symbols.iter().skip(first).take(count) {
-            out.put_u128(symbol.key);
-            out.put_u64(symbol.record_hash);
-            out.put_u64(symbol.checksum);
+            out.put_u128(symbol.xor_of_keys);
+            out.put_u64(symbol.xor_of_record_hashes);
+            out.put_u64(symbol.xor_of_checksums);
         }
         out.into()
     }
@@ -107,16 +113,16 @@ impl Sketch {
     /// XORs the `encoded` cells of another replica's sketch into this sketch, starting at index `first`, so
     /// that equal records cancel out. Returns the number of cells. Returns `None` if the input is empty, ends
     /// in an incomplete cell, or extends past the end of this sketch.
-    pub(super) fn subtract(&mut self, first: usize, mut encoded: &[u8]) -> Option<usize> {
-        let count = encoded.len() / SYMBOL_BYTES;
-        if count == 0 || !encoded.len().is_multiple_of(SYMBOL_BYTES) {
+    pub(super) fn subtract_encoded_symbols(&mut self, first: usize, mut encoded: &[u8]) -> Option<usize> {
+        let count = encoded.len() / ENCODED_SYMBOL_BYTES;
+        if count == 0 || !encoded.len().is_multiple_of(ENCODED_SYMBOL_BYTES) {
             return None;
         }
         for symbol in self.symbols.get_mut(first..first.checked_add(count)?)? {
-            symbol.xor(Symbol {
-                key: encoded.get_u128(),
-                record_hash: encoded.get_u64(),
-                checksum: encoded.get_u64(),
+            symbol.xor(SketchSymbol {
+                xor_of_keys: encoded.get_u128(),
+                xor_of_record_hashes: encoded.get_u64(),
+                xor_of_checksums: encoded.get_u64(),
             });
         }
         Some(count)
@@ -138,7 +144,7 @@ impl Sketch {
                 continue;
             }
             items_left = items_left.checked_sub(1)?;
-            keys.insert(Key(item.key.to_be_bytes()));
+            keys.insert(Key(item.xor_of_keys.to_be_bytes()));
             // Remove the decoded item from every symbol that includes it. That may leave more symbols with a
             // single item.
             for index in item.symbol_indexes().take_while(|index| *index < count) {
@@ -147,7 +153,7 @@ impl Sketch {
             }
         }
         // Decoding has found every item only if all symbols are empty.
-        symbols.iter().all(|symbol| *symbol == Symbol::default()).then_some(keys)
+        symbols.iter().all(|symbol| *symbol == SketchSymbol::default()).then_some(keys)
     }
 }
 
@@ -167,14 +173,14 @@ mod tests {
         let mut local = Sketch::new(seed, 3_000);
         let mut remote = Sketch::new(seed, 3_000);
         for number in 0..3_000 {
-            local.add(key(number), b"record");
-            remote.add(key(number), if number < changed { b"changed" } else { b"record" });
+            local.add_record(key(number), b"record");
+            remote.add_record(key(number), if number < changed { b"changed" } else { b"record" });
         }
         for number in 0..unique {
-            local.add(key(10_000 + number), b"record");
-            remote.add(key(20_000 + number), b"record");
+            local.add_record(key(10_000 + number), b"record");
+            remote.add_record(key(20_000 + number), b"record");
         }
-        assert_eq!(local.subtract(0, &remote.encode(0, usize::MAX)), Some(3_000));
+        assert_eq!(local.subtract_encoded_symbols(0, &remote.encode_symbols(0, usize::MAX)), Some(3_000));
         local
     }
 
@@ -204,10 +210,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn fuzz_arbitrary_symbols_never_panic(first in 0..20_usize, symbols: Vec<[u8; SYMBOL_BYTES]>, rest in 0..2_usize) {
+        fn fuzz_arbitrary_symbols_never_panic(first in 0..20_usize, symbols: Vec<[u8; ENCODED_SYMBOL_BYTES]>, rest in 0..2_usize) {
             let mut sketch = Sketch::new(1, 16);
             let bytes = [symbols.concat(), vec![0; rest]].concat();
-            if let Some(count) = sketch.subtract(first, &bytes) {
+            if let Some(count) = sketch.subtract_encoded_symbols(first, &bytes) {
                 sketch.differing_keys(first + count);
             }
         }

@@ -8,11 +8,11 @@ use sojourn_model::session::{Dot, Partition, ReplicaId};
 use sojourn_proto::replication::v1 as pb;
 use tonic::{Status, Streaming};
 
-use super::{TransferIn, TransferOut};
-use crate::driver::Shared;
+use super::{IncomingTransfer, OutgoingTransfer};
+use crate::driver::ReplicationContext;
 use crate::fetch::FetchError;
 
-impl Shared {
+impl ReplicationContext {
     /// Receives `partition` from peer `from` and merges its records. Returns the dots of the transferred
     /// writes to confirm.
     pub(crate) async fn receive_partition(
@@ -20,25 +20,25 @@ impl Shared {
         from: ReplicaId,
         partition: Partition,
     ) -> Result<Vec<(Partition, Dot)>, FetchError> {
-        let node = self.member(from).ok_or(FetchError::Unknown(from))?;
-        let mut client = self.client(&node);
+        let node = self.find_member(from).ok_or(FetchError::Unknown(from))?;
+        let mut client = self.replication_client(&node);
         let stall_ms = self.config.transfer_stall_ms;
         let stall_timeout = Duration::from_millis(stall_ms);
         let timeout_error = |_| FetchError::Slow(stall_ms);
-        let mut incoming = TransferIn::new(&*self.replica, partition);
+        let mut incoming = IncomingTransfer::new(&*self.local_replica, partition);
         // Without a sketch, use the plain `Transfer` RPC, which sends all records. Older releases support
         // only that RPC.
-        let first = match self.supports_recovery(from) {
+        let first = match self.peer_supports_reconciliation(from) {
             true => incoming.build_sketch(self.env.rng.with(|rng| rng.random())).await?,
             false => None,
         };
         let (requests, queue) = futures::channel::mpsc::unbounded();
         let send = |request: pb::ReconcileRequest| {
-            self.sent_bytes.add_repair_message(&request);
+            self.sent_byte_counters.record_sent_repair_message(&request);
             // Ignore the error: if the stream has ended, reading the next chunk reports the cause.
             let _ = requests.unbounded_send(request);
         };
-        let caller = Some(self.caller());
+        let caller = Some(self.caller_identity());
         let opened = match first {
             Some(first) => {
                 send(pb::ReconcileRequest { caller, ..first });
@@ -54,7 +54,7 @@ impl Shared {
             let chunk =
                 tokio::time::timeout(stall_timeout, chunks.message()).await.map_err(timeout_error)??;
             let chunk = chunk.ok_or(FetchError::Incomplete)?;
-            incoming.requested_symbols(&chunk).into_iter().for_each(send);
+            incoming.reply_with_requested_symbols(&chunk).into_iter().for_each(send);
             if let Some(dots_to_confirm) = incoming.merge_chunk(chunk).await? {
                 sojourn_base::debug!(peer = %from, partition = partition.0, "received a partition");
                 return Ok(dots_to_confirm);
@@ -67,14 +67,14 @@ impl Shared {
     /// RPC.
     pub(crate) fn outgoing_chunks(
         &self,
-        outgoing: TransferOut,
+        outgoing: OutgoingTransfer,
         requests: Option<Streaming<pb::ReconcileRequest>>,
     ) -> impl Stream<Item = Result<pb::TransferChunk, Status>> + Send + 'static + use<> {
         let stall_timeout = Duration::from_millis(self.config.transfer_stall_ms);
         let chunks = futures::stream::try_unfold(
             (outgoing, requests),
             move |(mut outgoing, mut requests)| async move {
-                if let Some(requests) = requests.as_mut().filter(|_| outgoing.awaits_symbols()) {
+                if let Some(requests) = requests.as_mut().filter(|_| outgoing.is_awaiting_sketch_symbols()) {
                     let request = tokio::time::timeout(stall_timeout, requests.message()).await;
                     let request = request.map_err(|_| {
                         Status::deadline_exceeded(
@@ -82,16 +82,17 @@ impl Shared {
                         )
                     })??;
                     outgoing
-                        .handle_request(&request.unwrap_or_default())
+                        .handle_reconcile_request(&request.unwrap_or_default())
                         .map_err(|it| Status::invalid_argument(it.to_string()))?;
                 }
-                let chunk = outgoing.next().await.map_err(|error| Status::unavailable(error.to_string()))?;
+                let chunk =
+                    outgoing.next_chunk().await.map_err(|error| Status::unavailable(error.to_string()))?;
                 Ok(chunk.map(|chunk| (chunk, (outgoing, requests))))
             },
         );
-        let sent = self.sent_bytes.clone();
+        let sent = self.sent_byte_counters.clone();
         chunks.inspect(move |chunk: &Result<pb::TransferChunk, Status>| {
-            chunk.iter().for_each(|it| sent.add_repair_message(it))
+            chunk.iter().for_each(|it| sent.record_sent_repair_message(it))
         })
     }
 }

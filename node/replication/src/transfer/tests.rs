@@ -7,7 +7,7 @@ use sojourn_model::session::{Key, Partition};
 use sojourn_storage::engine::testing::*;
 use sojourn_storage::engine::*;
 
-use super::{TransferIn, TransferOut};
+use super::{IncomingTransfer, OutgoingTransfer};
 use crate::Replica;
 
 const PARTITION: Partition = Partition(0);
@@ -21,22 +21,22 @@ fn numbered_key(number: u16) -> Key {
 
 /// Transfers the test partition between two engines, and returns how many records were sent.
 async fn transfer(from: &Arc<Engine>, to: &Engine) -> usize {
-    let mut incoming = TransferIn::new(to, PARTITION);
-    let mut outgoing = TransferOut::new(from.clone(), PARTITION, 4 << 10);
+    let mut incoming = IncomingTransfer::new(to, PARTITION);
+    let mut outgoing = OutgoingTransfer::new(from.clone(), PARTITION, 4 << 10);
     let mut request = incoming.build_sketch(7).await.unwrap();
     let mut sent = 0;
     while let Some(chunk) = {
-        request.take().into_iter().for_each(|request| outgoing.handle_request(&request).unwrap());
-        outgoing.next().await.unwrap()
+        request.take().into_iter().for_each(|request| outgoing.handle_reconcile_request(&request).unwrap());
+        outgoing.next_chunk().await.unwrap()
     } {
         sent += chunk.keys_and_states.len() / 2;
-        request = incoming.requested_symbols(&chunk);
-        assert_eq!(request.is_some(), outgoing.awaits_symbols());
+        request = incoming.reply_with_requested_symbols(&chunk);
+        assert_eq!(request.is_some(), outgoing.is_awaiting_sketch_symbols());
         incoming.merge_chunk(chunk).await.unwrap();
     }
     assert_eq!(
-        (to.digest(PARTITION), to.vector(PARTITION)),
-        (from.digest(PARTITION), from.vector(PARTITION))
+        (to.digest(PARTITION), to.advertised_vector(PARTITION)),
+        (from.digest(PARTITION), from.advertised_vector(PARTITION))
     );
     sent
 }
@@ -70,23 +70,23 @@ async fn token_covers_writes_from_unfinished_transfer() {
     for number in 1..4 {
         run_command(&from, number, create_command()).await.unwrap();
     }
-    let incoming = TransferIn::new(&*to, Partition(0));
-    let mut outgoing = TransferOut::new(from.clone(), Partition(0), 1);
-    let first = outgoing.next().await.unwrap().unwrap();
+    let incoming = IncomingTransfer::new(&*to, Partition(0));
+    let mut outgoing = OutgoingTransfer::new(from.clone(), Partition(0), 1);
+    let first = outgoing.next_chunk().await.unwrap().unwrap();
     assert_eq!((first.keys_and_states.len(), first.last), (2, false));
     assert_eq!(incoming.merge_chunk(first).await.unwrap(), None);
     let seen = |engine: &Engine| engine.writes_visible_in_partition(Partition(0)).get(&from.origin());
     assert_eq!((to.read(key(1)).await.unwrap().unwrap().vector.get(&from.origin()), seen(&to)), (3, 3));
-    assert!(to.vector(Partition(0)).is_empty());
+    assert!(to.advertised_vector(Partition(0)).is_empty());
     to.persist().await.unwrap();
     let to = two.crash_and_reopen(to);
     assert_eq!(to.read(key(1)).await.unwrap().unwrap().vector.get(&from.origin()), 3);
-    let incoming = TransferIn::new(&*to, Partition(0));
+    let incoming = IncomingTransfer::new(&*to, Partition(0));
     run_command(&from, 3, set_attribute("a", "b")).await.unwrap();
-    while let Some(chunk) = outgoing.next().await.unwrap() {
+    while let Some(chunk) = outgoing.next_chunk().await.unwrap() {
         incoming.merge_chunk(chunk).await.unwrap();
     }
-    assert_eq!((to.vector(Partition(0)).get(&from.origin()), seen(&to)), (3, 4));
+    assert_eq!((to.advertised_vector(Partition(0)).get(&from.origin()), seen(&to)), (3, 4));
     assert_eq!(to.read(key(3)).await.unwrap().unwrap().vector.get(&from.origin()), 4, "it came with that");
 }
 
@@ -100,10 +100,10 @@ async fn transfer_chunks_stay_small_with_large_sessions() {
         run_command(&from, number, create_command()).await.unwrap();
         run_command(&from, number, set_attribute("a", &"x".repeat(SESSION_BYTES))).await.unwrap();
     }
-    let mut outgoing = TransferOut::new(from, Partition(0), CHUNK_BYTES_MAX);
+    let mut outgoing = OutgoingTransfer::new(from, Partition(0), CHUNK_BYTES_MAX);
     let mut chunks = 0;
     let mut records = 0;
-    while let Some(chunk) = outgoing.next().await.unwrap() {
+    while let Some(chunk) = outgoing.next_chunk().await.unwrap() {
         let bytes: usize = chunk.keys_and_states.iter().map(Bytes::len).sum();
         assert!(bytes < CHUNK_BYTES_MAX + SESSION_BYTES + 500, "{bytes}");
         chunks += 1;
@@ -124,16 +124,16 @@ async fn replica_with_rejected_or_skipped_entries_reports_absent_record_as_parti
     let reports_partial = async |engine: &Engine| Replica::read(engine, key(3)).await.unwrap().held_in_part;
     assert!(!reports_partial(&to).await);
     let poison = LogEntry { fragment: entries[0].fragment.slice(1..), ..entries[0].clone() };
-    assert_eq!(to.apply(vec![poison]).await.unwrap().refused.len(), 1);
+    assert_eq!(to.apply_remote_entries(vec![poison]).await.unwrap().refused.len(), 1);
     assert!(reports_partial(&to).await, "it refused an entry");
     to.persist().await.unwrap();
     let to = two.crash_and_reopen(to);
     assert!(reports_partial(&to).await, "after a restart too");
-    to.apply(vec![entries[0].clone()]).await.unwrap();
+    to.apply_remote_entries(vec![entries[0].clone()]).await.unwrap();
     assert!(!reports_partial(&to).await);
 
     let other = TestNode::new(3).open();
-    other.apply(vec![entries[1].clone()]).await.unwrap();
+    other.apply_remote_entries(vec![entries[1].clone()]).await.unwrap();
     assert!(!reports_partial(&other).await, "its vector tells of the gap");
     other.gaps().into_iter().for_each(|gap| other.skip_gap(gap));
     assert!(reports_partial(&other).await, "it went on without an entry");
@@ -155,12 +155,12 @@ async fn transfer_marks_records_lost_by_sender_as_partial() {
     assert!(one.disk.flip_bit(Tree::Records, &store_key, 200));
     let from = one.open_encrypted();
     let to = two.open();
-    let incoming = TransferIn::new(&*to, Partition(0));
-    let mut outgoing = TransferOut::new(from, Partition(0), 1 << 20);
-    while let Some(chunk) = outgoing.next().await.unwrap() {
+    let incoming = IncomingTransfer::new(&*to, Partition(0));
+    let mut outgoing = OutgoingTransfer::new(from, Partition(0), 1 << 20);
+    while let Some(chunk) = outgoing.next_chunk().await.unwrap() {
         incoming.merge_chunk(chunk).await.unwrap();
     }
-    assert_eq!(to.list_partial_keys(Partition(0), 9), [key(2)]);
+    assert_eq!(to.list_partial_record_keys(Partition(0), 9), [key(2)]);
     assert!(matches!(to.read(key(2)).await, Err(EngineError::Refused(StepError::Partial))));
     assert!(to.read(key(1)).await.unwrap().is_some());
 }

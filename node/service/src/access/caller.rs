@@ -9,13 +9,13 @@ use sojourn_base::status::{Failure, Reason};
 use super::grants::Quota;
 use super::methods::audited_method_name;
 use super::usage::ClientUsage;
-use super::{Access, ConcurrencyGuard, Grants, OUTCOME_OK, Role, sanitize_namespace};
+use super::{AccessControl, ConcurrencyGuard, Grants, OUTCOME_OK, Role, sanitize_namespace};
 use crate::audit::Entry;
 
 /// The sender of a request. Its methods enforce the sender's grants and limits.
 #[derive(Clone)]
 pub struct Caller {
-    pub(super) access: Arc<Access>,
+    pub(super) access_control: Arc<AccessControl>,
     /// The client's name, or `None` if the sender is another node or this process.
     pub(super) client_name: Option<Arc<str>>,
     pub(super) usage: Option<Arc<ClientUsage>>,
@@ -32,34 +32,41 @@ impl Caller {
     ///
     /// # Errors
     /// Fails if the grant is missing or the rate limit is exceeded.
-    pub fn admit(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
+    pub fn admit_request(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
         let Some((client, grants)) = self.client_and_grants() else { return Ok(()) };
         self.check_grant(client, &grants, method, role, namespace)?;
-        self.check_rate(client, &grants)
+        self.check_client_rate_limit(client, &grants)
     }
 
     /// Counts a request that needs no role against the client's rate limit. Fails if the limit is exceeded.
-    pub fn throttle(&self) -> Result<(), Failure> {
-        self.client_and_grants().map_or(Ok(()), |(client, grants)| self.check_rate(client, &grants))
+    pub fn check_rate_limit(&self) -> Result<(), Failure> {
+        self.client_and_grants()
+            .map_or(Ok(()), |(client, grants)| self.check_client_rate_limit(client, &grants))
     }
 
-    fn check_rate(&self, client: &str, grants: &Grants) -> Result<(), Failure> {
+    fn check_client_rate_limit(&self, client: &str, grants: &Grants) -> Result<(), Failure> {
         let (Some(usage), Some(limit)) = (&self.usage, grants.calls_per_second_max(client)) else {
             return Ok(());
         };
-        usage.request_limiter.try_acquire(self.access.clock.monotonic(), limit, 1).map_err(|wait| {
-            let message =
-                format!("{client} exceeded its rate limit of {limit} requests per second on this node");
-            Failure::new(Reason::TooManyCalls, message).with("limit", limit).retry_after(wait)
-        })
+        usage.request_rate_limiter.try_acquire(self.access_control.clock.monotonic(), limit, 1).map_err(
+            |wait| {
+                let message =
+                    format!("{client} exceeded its rate limit of {limit} requests per second on this node");
+                Failure::new(Reason::TooManyCalls, message).with("limit", limit).retry_after(wait)
+            },
+        )
     }
 
     /// Charges `requests` to the client's rate limit, for commands that a Redis Lua script has already run.
     /// Never fails, because rejecting a command would abort the script halfway.
-    pub fn charge_requests(&self, requests: u64) {
+    pub fn charge_rate_limit(&self, requests: u64) {
         let limit = self.client_and_grants().and_then(|(client, grants)| grants.calls_per_second_max(client));
         if let (Some(usage), Some(per_second)) = (&self.usage, limit) {
-            usage.request_limiter.debit(self.access.clock.monotonic(), per_second, requests);
+            usage.request_rate_limiter.record_past_events(
+                self.access_control.clock.monotonic(),
+                per_second,
+                requests,
+            );
         }
     }
 
@@ -78,7 +85,9 @@ impl Caller {
     /// Waits until a change to the grants removes the client's `role` in `namespace`, and returns the
     /// `NOT_GRANTED` error.
     pub(crate) async fn wait_until_denied(&self, method: &str, role: Role, namespace: &str) -> Failure {
-        self.access.wait_for_grants(|| self.require_role(method, role, namespace).err()).await
+        self.access_control
+            .wait_for_grants_condition(|| self.require_role(method, role, namespace).err())
+            .await
     }
 
     /// Counts a new Redis connection until the returned guard is dropped. Fails if the client has reached its
@@ -112,7 +121,7 @@ impl Caller {
         if grants.allows(client, role, Some(namespace)) {
             return Ok(());
         }
-        Err(self.access.deny(client, method, role, Some(namespace)))
+        Err(self.access_control.deny_request(client, method, role, Some(namespace)))
     }
 
     /// Counts a request against the client's limit on in-flight requests until the returned guard is dropped.
@@ -122,7 +131,7 @@ impl Caller {
         let Some((usage, limit)) = self.usage.as_ref().zip(grants.in_flight_requests_max(client)) else {
             return Ok(None);
         };
-        usage.in_flight.try_acquire(limit).map(Some).ok_or_else(|| {
+        usage.in_flight_requests.try_acquire(limit).map(Some).ok_or_else(|| {
             let message =
                 format!("{client} has reached its limit of {limit} in-flight requests on this node");
             Failure::new(Reason::TooManyCalls, message).with("limit", limit)
@@ -134,7 +143,7 @@ impl Caller {
     ///
     /// # Errors
     /// Fails with `NAMESPACE_FULL` if the namespace has reached its quota.
-    pub fn admit_session(
+    pub fn check_session_quota(
         &self,
         namespace: &str,
         current_usage: impl FnOnce() -> (u64, u64),
@@ -154,7 +163,7 @@ impl Caller {
         );
         let failure =
             Failure::new(Reason::NamespaceFull, message).with("limit", limit).with("actual", current_usage);
-        self.access.record_denial(client, "Create", namespace, failure.reason().as_str());
+        self.access_control.record_denial(client, "Create", namespace, failure.reason().as_str());
         Err(failure)
     }
 
@@ -164,10 +173,11 @@ impl Caller {
     /// # Errors
     /// Fails if the audit log cannot be written and `audit.on_failure` is `refuse`.
     pub fn begin_audit(&self, method: &str, namespace: &str) -> Result<Option<Entry>, Failure> {
-        let (Some(audit), Some(method)) = (&self.access.audit, audited_method_name(method)) else {
+        let (Some(audit), Some(method)) = (&self.access_control.audit_log, audited_method_name(method))
+        else {
             return Ok(None);
         };
-        audit.admit()?;
+        audit.admit_audited_request()?;
         let client = self.client_name.as_deref().unwrap_or_default().to_owned();
         let method = method.to_owned();
         let namespace = sanitize_namespace(namespace).to_owned();
@@ -177,7 +187,7 @@ impl Caller {
     /// Writes the audit entry of a completed request. `error_reason` is `None` if the request succeeded.
     pub fn finish_audit(&self, entry: Option<Entry>, error_reason: Option<&str>) {
         if let Some(entry) = entry {
-            self.access.record_audit_entry(Entry {
+            self.access_control.record_audit_entry(Entry {
                 outcome: error_reason.unwrap_or(OUTCOME_OK).to_owned(),
                 ..entry
             });
@@ -194,8 +204,8 @@ impl Caller {
     /// Returns the client's name and the current grants, or `None` if the caller is unrestricted.
     fn client_and_grants(&self) -> Option<(&str, Arc<Grants>)> {
         let client =
-            self.client_name.as_deref().filter(|_| self.access.has_grants.load(Ordering::Acquire))?;
-        Some((client, self.access.grants.read().clone()?))
+            self.client_name.as_deref().filter(|_| self.access_control.has_grants.load(Ordering::Acquire))?;
+        Some((client, self.access_control.grants.read().clone()?))
     }
 }
 
@@ -216,5 +226,23 @@ impl Caller {
     #[doc(hidden)]
     pub fn sees(&self, namespace: &str) -> bool {
         self.can_see_namespace(namespace)
+    }
+}
+
+impl Caller {
+    #[deprecated(note = "renamed to `admit_request`")]
+    #[doc(hidden)]
+    pub fn admit(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
+        self.admit_request(method, role, namespace)
+    }
+
+    #[deprecated(note = "renamed to `check_session_quota`")]
+    #[doc(hidden)]
+    pub fn admit_session(
+        &self,
+        namespace: &str,
+        current_usage: impl FnOnce() -> (u64, u64),
+    ) -> Result<(), Failure> {
+        self.check_session_quota(namespace, current_usage)
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::Deserialize;
 use sojourn_base::config_error::ConfigError;
-use sojourn_base::security::identity::valid_name;
+use sojourn_base::security::identity::is_valid_name;
 
 use super::methods::Role;
 
@@ -13,7 +13,7 @@ use super::methods::Role;
 const WILDCARD: &str = "*";
 
 /// The maximum total number of grants, limits and quotas in the file.
-const ENTRIES_MAX: usize = 10_000;
+const GRANTS_FILE_ENTRIES_MAX: usize = 10_000;
 
 /// An error in loading a grants file. No part of an invalid file takes effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -76,9 +76,9 @@ pub(super) struct Quota {
 /// A validated grants file: each client's roles and limits, and each namespace's quota.
 #[derive(Default)]
 pub struct Grants {
-    by_client: BTreeMap<String, Vec<Grant>>,
-    limits: BTreeMap<String, ClientLimits>,
-    quotas: BTreeMap<String, Quota>,
+    grants_by_client: BTreeMap<String, Vec<Grant>>,
+    limits_by_client: BTreeMap<String, ClientLimits>,
+    quotas_by_namespace: BTreeMap<String, Quota>,
 }
 
 impl Grants {
@@ -100,23 +100,24 @@ impl Grants {
     /// Fails if the text is invalid. The error names the offending line or entry.
     pub fn parse(text: &str) -> Result<Self, GrantsError> {
         let file: GrantsFile = sojourn_base::toml_file::parse(text)?;
-        if file.grant.len() + file.limit.len() + file.quota.len() > ENTRIES_MAX {
-            let detail = format!("the file has more than {ENTRIES_MAX} grants, limits and quotas");
+        if file.grant.len() + file.limit.len() + file.quota.len() > GRANTS_FILE_ENTRIES_MAX {
+            let detail =
+                format!("the file has more than {GRANTS_FILE_ENTRIES_MAX} grants, limits and quotas");
             return Err(ConfigError::Malformed { line: 1, detail }.into());
         }
         let mut grants = Self::default();
         for (number, grant) in (1..).zip(file.grant) {
             grant.validate(number)?;
-            grants.by_client.entry(grant.client.clone()).or_default().push(grant);
+            grants.grants_by_client.entry(grant.client.clone()).or_default().push(grant);
         }
         for (number, limit) in (1..).zip(file.limit) {
             limit.validate(number)?;
-            let earlier = grants.limits.remove(&limit.client).unwrap_or_default();
-            grants.limits.insert(limit.client.clone(), limit.with_fallback(&earlier));
+            let earlier = grants.limits_by_client.remove(&limit.client).unwrap_or_default();
+            grants.limits_by_client.insert(limit.client.clone(), limit.with_unset_limits_from(&earlier));
         }
         for (number, quota) in (1..).zip(file.quota) {
             let namespace = &quota.namespace;
-            if namespace != WILDCARD && !valid_name(namespace) {
+            if namespace != WILDCARD && !is_valid_name(namespace) {
                 let allowed = "a namespace name, or \"*\" to set the default quota for all other namespaces";
                 return Err(invalid_entry_error("quota", number, "namespace", namespace, allowed));
             }
@@ -129,10 +130,10 @@ impl Grants {
                     "a number, unless bytes_max is set",
                 ));
             }
-            let earlier = grants.quotas.remove(namespace).unwrap_or_default();
+            let earlier = grants.quotas_by_namespace.remove(namespace).unwrap_or_default();
             let sessions_max = quota.sessions_max.or(earlier.sessions_max);
             let bytes_max = quota.bytes_max.or(earlier.bytes_max);
-            grants.quotas.insert(namespace.clone(), Quota { sessions_max, bytes_max, ..quota });
+            grants.quotas_by_namespace.insert(namespace.clone(), Quota { sessions_max, bytes_max, ..quota });
         }
         Ok(grants)
     }
@@ -141,7 +142,7 @@ impl Grants {
     /// enough.
     #[must_use]
     pub fn allows(&self, client: &str, role: Role, namespace: Option<&str>) -> bool {
-        self.grants_for(client).any(|grant| {
+        self.grants_for_client(client).any(|grant| {
             grant.roles.iter().any(|granted| granted.includes(role))
                 && namespace.is_none_or(|namespace| {
                     grant.matches_namespace(namespace) || sojourn_model::injected_bug!(TenantsAreNotApart)
@@ -152,8 +153,9 @@ impl Grants {
     /// Returns the namespaces that the client's grants of `role` name explicitly, and whether that list is
     /// complete. The list is incomplete if any of these grants uses a wildcard.
     pub(super) fn granted_namespaces(&self, client: &str, role: Role) -> (BTreeSet<String>, bool) {
-        let grants =
-            self.grants_for(client).filter(|grant| grant.roles.iter().any(|granted| granted.includes(role)));
+        let grants = self
+            .grants_for_client(client)
+            .filter(|grant| grant.roles.iter().any(|granted| granted.includes(role)));
         let (patterns, names): (BTreeSet<_>, _) =
             grants.flat_map(|grant| grant.namespaces.clone()).partition(|name| name.ends_with('*'));
         (names, patterns.is_empty())
@@ -162,53 +164,53 @@ impl Grants {
     /// Returns whether `client` has at least one grant.
     #[must_use]
     pub fn has_any_grant(&self, client: &str) -> bool {
-        self.grants_for(client).next().is_some()
+        self.grants_for_client(client).next().is_some()
     }
 
     /// Returns whether `client` has any role in `namespace`.
     #[must_use]
     pub fn can_see_namespace(&self, client: &str, namespace: &str) -> bool {
-        self.grants_for(client).any(|grant| grant.matches_namespace(namespace))
+        self.grants_for_client(client).any(|grant| grant.matches_namespace(namespace))
     }
 
     /// Returns the client's rate limit on each node, in requests per second, or `None` if it has no limit.
     #[must_use]
     pub fn calls_per_second_max(&self, client: &str) -> Option<u32> {
-        self.limits_for(client)?.calls_per_second_max
+        self.limits_for_client(client)?.calls_per_second_max
     }
 
     /// Returns the client's connection limit on each node, or `None` if it has no per-client limit.
     #[must_use]
     pub fn connections_max(&self, client: &str) -> Option<u32> {
-        self.limits_for(client)?.connections_max
+        self.limits_for_client(client)?.connections_max
     }
 
     /// Returns the maximum number of in-flight requests that the client may have on each node, or `None` if
     /// it has no per-client limit.
     pub(super) fn in_flight_requests_max(&self, client: &str) -> Option<u32> {
-        self.limits_for(client)?.calls_under_way_max
+        self.limits_for_client(client)?.calls_under_way_max
     }
 
-    fn limits_for(&self, client: &str) -> Option<&ClientLimits> {
+    fn limits_for_client(&self, client: &str) -> Option<&ClientLimits> {
         // A client's own entry replaces the wildcard entry as a whole. The two are not merged field by field.
-        self.limits.get(client).or_else(|| self.limits.get(WILDCARD))
+        self.limits_by_client.get(client).or_else(|| self.limits_by_client.get(WILDCARD))
     }
 
     /// Returns the per-node quota for `namespace`, falling back to the wildcard quota. Returns `None` if
     /// neither exists.
     pub(super) fn quota(&self, namespace: &str) -> Option<&Quota> {
-        self.quotas.get(namespace).or_else(|| self.quotas.get(WILDCARD))
+        self.quotas_by_namespace.get(namespace).or_else(|| self.quotas_by_namespace.get(WILDCARD))
     }
 
-    fn grants_for(&self, client: &str) -> impl Iterator<Item = &Grant> {
-        [client, WILDCARD].into_iter().filter_map(|client| self.by_client.get(client)).flatten()
+    fn grants_for_client(&self, client: &str) -> impl Iterator<Item = &Grant> {
+        [client, WILDCARD].into_iter().filter_map(|client| self.grants_by_client.get(client)).flatten()
     }
 }
 
 impl ClientLimits {
     /// Returns these limits, with each unset limit taken from `earlier`, a previous `[[limit]]` entry for the
     /// same client.
-    fn with_fallback(self, earlier: &Self) -> Self {
+    fn with_unset_limits_from(self, earlier: &Self) -> Self {
         Self {
             calls_per_second_max: self.calls_per_second_max.or(earlier.calls_per_second_max),
             calls_under_way_max: self.calls_under_way_max.or(earlier.calls_under_way_max),
@@ -217,8 +219,8 @@ impl ClientLimits {
         }
     }
 
-    fn validate(&self, number: usize) -> Result<(), GrantsError> {
-        validate_client_name("limit", number, &self.client)?;
+    fn validate(&self, entry_number: usize) -> Result<(), GrantsError> {
+        validate_client_name("limit", entry_number, &self.client)?;
         let limits = [
             ("calls_per_second_max", self.calls_per_second_max),
             ("calls_under_way_max", self.calls_under_way_max),
@@ -226,21 +228,27 @@ impl ClientLimits {
         ];
         if let Some((field, _)) = limits.iter().find(|(_, limit)| *limit == Some(0)) {
             let allowed = "1 or more; to block a client, remove its grants instead";
-            return Err(invalid_entry_error("limit", number, field, "0", allowed));
+            return Err(invalid_entry_error("limit", entry_number, field, "0", allowed));
         }
         if limits.iter().all(|(_, limit)| limit.is_none()) {
             let allowed = "a number, unless calls_under_way_max or connections_max is set";
-            return Err(invalid_entry_error("limit", number, "calls_per_second_max", "not set", allowed));
+            return Err(invalid_entry_error(
+                "limit",
+                entry_number,
+                "calls_per_second_max",
+                "not set",
+                allowed,
+            ));
         }
         Ok(())
     }
 }
 
 impl Grant {
-    fn validate(&self, number: usize) -> Result<(), GrantsError> {
-        validate_client_name("grant", number, &self.client)?;
+    fn validate(&self, entry_number: usize) -> Result<(), GrantsError> {
+        validate_client_name("grant", entry_number, &self.client)?;
         let invalid =
-            |field, actual, allowed| Err(invalid_entry_error("grant", number, field, actual, allowed));
+            |field, actual, allowed| Err(invalid_entry_error("grant", entry_number, field, actual, allowed));
         if self.roles.is_empty() {
             return invalid("roles", "[]", "at least one of read, app, watch, export, admin, operate");
         }
@@ -250,7 +258,7 @@ impl Grant {
         }
         let is_valid_pattern = |name: &&String| {
             let name = name.strip_suffix('*').unwrap_or(name);
-            name.is_empty() || valid_name(name)
+            name.is_empty() || is_valid_name(name)
         };
         match self.namespaces.iter().find(|name| name.is_empty() || !is_valid_pattern(name)) {
             Some(name) => invalid(
@@ -271,7 +279,7 @@ impl Grant {
 }
 
 fn validate_client_name(section: &'static str, number: usize, client: &str) -> Result<(), GrantsError> {
-    if client == WILDCARD || valid_name(client) {
+    if client == WILDCARD || is_valid_name(client) {
         return Ok(());
     }
     let allowed = "the name in a client's certificate, or \"*\" for all clients";

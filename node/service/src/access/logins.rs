@@ -9,30 +9,30 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Access;
+use super::AccessControl;
 
 /// The number of wrong passwords for one address and user after which logins are delayed.
-const FAILURES_BEFORE_DELAY: u64 = 5;
-const LOGIN_DELAY: Duration = Duration::from_secs(1);
+const FAILED_LOGINS_BEFORE_DELAY: u64 = 5;
+const THROTTLED_LOGIN_DELAY: Duration = Duration::from_secs(1);
 /// The time without a failed login after which the failure count of a host and user is reset.
-const FAILURE_TTL: Duration = Duration::from_secs(60);
-const TRACKED_SOURCES_MAX: usize = 4_096;
+const FAILURE_COUNT_TTL: Duration = Duration::from_secs(60);
+const TRACKED_LOGIN_SOURCES_MAX: usize = 4_096;
 
 /// The key under which failed logins are counted: the kind of login, the remote host and the user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LoginSource {
     /// The kind of login, such as `console login`. The audit log records it as the method.
-    method: &'static str,
-    host: String,
+    login_kind: &'static str,
+    remote_host: String,
     user: String,
 }
 
 impl LoginSource {
     /// Creates a source from a remote `host:port` address. Pass an empty `user` unless the name belongs to a
     /// configured user: the name is logged, and people sometimes type their password into that field.
-    pub fn new(method: &'static str, address: &str, user: &str) -> Self {
+    pub fn new(login_kind: &'static str, address: &str, user: &str) -> Self {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        Self { method, host: host.to_owned(), user: user.to_owned() }
+        Self { login_kind, remote_host: host.to_owned(), user: user.to_owned() }
     }
 }
 
@@ -41,18 +41,18 @@ impl LoginSource {
 pub(super) struct FailedLogins(Mutex<BTreeMap<LoginSource, (u64, Duration)>>);
 
 impl FailedLogins {
-    fn recent_failures(&self, source: &LoginSource, now: Duration) -> u64 {
+    fn recent_failure_count(&self, source: &LoginSource, now: Duration) -> u64 {
         let failures = self.0.lock().get(source).copied();
         failures
-            .filter(|(_, failed_at)| now.saturating_sub(*failed_at) < FAILURE_TTL)
+            .filter(|(_, failed_at)| now.saturating_sub(*failed_at) < FAILURE_COUNT_TTL)
             .map_or(0, |(count, _)| count)
     }
 
     fn record_failure(&self, source: &LoginSource, now: Duration) -> u64 {
-        let count = self.recent_failures(source, now) + 1;
+        let count = self.recent_failure_count(source, now) + 1;
         let mut sources = self.0.lock();
         sources.insert(source.clone(), (count, now));
-        if sources.len() > TRACKED_SOURCES_MAX
+        if sources.len() > TRACKED_LOGIN_SOURCES_MAX
             && let Some(oldest) =
                 sources.iter().min_by_key(|(_, (_, at))| *at).map(|(source, _)| source.clone())
         {
@@ -62,20 +62,32 @@ impl FailedLogins {
     }
 }
 
-impl Access {
+impl AccessControl {
     /// Runs `check`, which verifies a password and returns `None` if it is wrong. A wrong password is counted
     /// and audited. If `source` has had too many recent failures, the check is delayed.
-    pub async fn log_in<T>(&self, source: LoginSource, check: impl FnOnce() -> Option<T>) -> Option<T> {
-        if self.failed_logins.recent_failures(&source, self.clock.monotonic()) >= FAILURES_BEFORE_DELAY {
-            tokio::time::sleep(LOGIN_DELAY).await;
+    pub async fn run_password_check<T>(
+        &self,
+        source: LoginSource,
+        check: impl FnOnce() -> Option<T>,
+    ) -> Option<T> {
+        if self.failed_logins.recent_failure_count(&source, self.clock.monotonic())
+            >= FAILED_LOGINS_BEFORE_DELAY
+        {
+            tokio::time::sleep(THROTTLED_LOGIN_DELAY).await;
         }
         let login = check();
         if login.is_none() {
             let failures = self.failed_logins.record_failure(&source, self.clock.monotonic());
-            let LoginSource { method, host, user } = &source;
+            let LoginSource { login_kind: method, remote_host, user } = &source;
             // Log exponentially less often, so that an attacker cannot flood the log.
             if failures.is_power_of_two() {
-                sojourn_base::warn!(method, from = host, user, failures, "login failed: wrong password");
+                sojourn_base::warn!(
+                    method,
+                    from = remote_host,
+                    user,
+                    failures,
+                    "login failed: wrong password"
+                );
             }
             self.record_denial(user, method, "", "WRONG_PASSWORD");
         }

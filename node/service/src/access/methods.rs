@@ -47,7 +47,7 @@ impl Role {
 
 /// The path of every gRPC method that clients can call, with the role that the method requires. `None` means
 /// that the method is open to every client that has at least one grant.
-pub const METHODS: &[(&str, Option<Role>)] = &[
+pub const METHOD_ROLES: &[(&str, Option<Role>)] = &[
     ("/sojourn.session.v1.SessionService/Create", Some(Role::App)),
     ("/sojourn.session.v1.SessionService/Get", Some(Role::Read)),
     ("/sojourn.session.v1.SessionService/Update", Some(Role::App)),
@@ -118,7 +118,7 @@ pub(super) fn audited_method_name(path: &str) -> Option<&str> {
 /// Returns a form of `path` that is safe to write to the audit log. The client controls the path, so anything
 /// other than a known method or `/metrics` is replaced by a placeholder.
 pub(super) fn sanitize_path(path: &str) -> &str {
-    let is_known = METHODS.iter().any(|(known, _)| *known == path) || path == "/metrics";
+    let is_known = METHOD_ROLES.iter().any(|(known, _)| *known == path) || path == "/metrics";
     if is_known { path } else { "(other)" }
 }
 
@@ -130,10 +130,10 @@ pub(super) fn short_method_name(path: &str) -> &str {
 /// Returns the role that the gRPC method at `path` requires, or `None` if every client with a grant may call
 /// it. Unknown methods require [`Role::Operate`].
 #[must_use]
-pub const fn role_of(path: &str) -> Option<Role> {
+pub const fn role_for_method(path: &str) -> Option<Role> {
     let mut index = 0;
-    while index < METHODS.len() {
-        let (method_path, role) = METHODS[index];
+    while index < METHOD_ROLES.len() {
+        let (method_path, role) = METHOD_ROLES[index];
         if const_bytes_eq(method_path.as_bytes(), path.as_bytes()) {
             return role;
         }
@@ -160,21 +160,31 @@ const fn const_bytes_eq(left: &[u8], right: &[u8]) -> bool {
 /// Resolves a method name such as `Get` or `SessionService/Get` to its full gRPC path, ignoring case. Returns
 /// `None` if the name is unknown or ambiguous.
 #[must_use]
-pub fn resolve_method(name: &str) -> Option<&'static str> {
+pub fn resolve_method_path(name: &str) -> Option<&'static str> {
     let name = name.trim_start_matches('/').to_ascii_lowercase();
     let is_match = |path: &str| {
         let path = path.trim_start_matches('/').to_ascii_lowercase();
         let rest = path.strip_suffix(&name);
         rest.is_some_and(|rest| rest.is_empty() || rest.ends_with(['/', '.']))
     };
-    let mut candidates = METHODS.iter().map(|(path, _)| *path).filter(|path| is_match(path));
+    let mut candidates = METHOD_ROLES.iter().map(|(path, _)| *path).filter(|path| is_match(path));
     candidates.next().filter(|_| candidates.next().is_none())
 }
 
-#[deprecated(note = "renamed to `resolve_method`")]
+#[deprecated(note = "renamed to `resolve_method_path`")]
 #[doc(hidden)]
 pub fn method(name: &str) -> Option<&'static str> {
-    resolve_method(name)
+    resolve_method_path(name)
+}
+
+#[deprecated(note = "renamed to `METHOD_ROLES`")]
+#[doc(hidden)]
+pub const METHODS: &[(&str, Option<Role>)] = METHOD_ROLES;
+
+#[deprecated(note = "renamed to `role_for_method`")]
+#[doc(hidden)]
+pub const fn role_of(path: &str) -> Option<Role> {
+    role_for_method(path)
 }
 
 #[cfg(test)]
@@ -183,12 +193,15 @@ mod tests {
 
     #[test]
     fn resolves_methods_by_short_name() {
-        assert_eq!(resolve_method("get"), Some("/sojourn.session.v1.SessionService/Get"));
+        assert_eq!(resolve_method_path("get"), Some("/sojourn.session.v1.SessionService/Get"));
         assert_eq!(
-            resolve_method("DirectoryService/Receipt"),
+            resolve_method_path("DirectoryService/Receipt"),
             Some("/sojourn.directory.v1.DirectoryService/Receipt")
         );
-        assert_eq!(resolve_method("/grpc.health.v1.Health/Check"), Some("/grpc.health.v1.Health/Check"));
-        assert_eq!((resolve_method("Receipt"), resolve_method("et"), resolve_method("")), (None, None, None));
+        assert_eq!(resolve_method_path("/grpc.health.v1.Health/Check"), Some("/grpc.health.v1.Health/Check"));
+        assert_eq!(
+            (resolve_method_path("Receipt"), resolve_method_path("et"), resolve_method_path("")),
+            (None, None, None)
+        );
     }
 }

@@ -13,14 +13,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::{Mutex, RwLock};
 use sojourn_base::env::Clock;
 use sojourn_base::security::PeerIdentity;
-use sojourn_base::security::identity::valid_name;
+use sojourn_base::security::identity::is_valid_name;
 use sojourn_base::status::{Failure, Reason};
 use tokio::sync::watch;
 
 pub use caller::Caller;
 pub use grants::{Grants, GrantsError};
 pub use logins::LoginSource;
-pub use methods::{METHODS, Role, resolve_method, role_of};
+pub use methods::{METHOD_ROLES, Role, resolve_method_path, role_for_method};
 pub use usage::ConcurrencyGuard;
 
 // Former names of the items above.
@@ -28,10 +28,15 @@ pub use usage::ConcurrencyGuard;
 #[doc(hidden)]
 pub use self::methods::method;
 
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::methods::{METHODS, role_of};
+
 use self::logins::FailedLogins;
 use self::methods::{sanitize_path, short_method_name};
 use self::usage::ClientUsage;
-use crate::audit::{Audit, Entry};
+use crate::audit::{AuditLog, Entry};
 
 /// The maximum number of clients whose usage is tracked. When it is exceeded, all usage counters are reset.
 const TRACKED_CLIENTS_MAX: usize = 10_000;
@@ -39,39 +44,39 @@ const TRACKED_CLIENTS_MAX: usize = 10_000;
 /// The number of denied requests per client that may be audited in a burst. After the burst, one denial per
 /// second is audited. Without this limit, a client with no grants could flood the audit log until file
 /// rotation deleted the older entries.
-const DENIAL_LINES_BURST: u64 = 1_000;
+const AUDITED_DENIALS_BURST_MAX: u64 = 1_000;
 
 /// The outcome that the audit log records for a successful request.
 const OUTCOME_OK: &str = "OK";
 
 /// A node's access control state: the current grants, each client's usage, and the audit log.
-pub struct Access {
+pub struct AccessControl {
     grants: RwLock<Option<Arc<Grants>>>,
     /// Whether a grants file is loaded. Requests check this flag to skip the `grants` lock while access
     /// control is disabled. The flag is never cleared, because grants can be replaced but not removed.
     has_grants: AtomicBool,
     /// Signaled when the grants are replaced, to wake the streams and connections that depend on them.
-    grants_changed: watch::Sender<()>,
+    grants_change_sender: watch::Sender<()>,
     usage_by_client: Mutex<HashMap<Arc<str>, Arc<ClientUsage>>>,
     failed_logins: FailedLogins,
-    audit: Option<Arc<Audit>>,
+    audit_log: Option<Arc<AuditLog>>,
     clock: Arc<dyn Clock>,
 }
 
-impl Access {
+impl AccessControl {
     /// Creates the access control state. If `grants` is `None`, every client has full access. If `audit` is
     /// `None`, nothing is audited.
     #[must_use]
-    pub fn new(grants: Option<Grants>, audit: Option<Arc<Audit>>, clock: Arc<dyn Clock>) -> Arc<Self> {
+    pub fn new(grants: Option<Grants>, audit_log: Option<Arc<AuditLog>>, clock: Arc<dyn Clock>) -> Arc<Self> {
         let has_grants = AtomicBool::new(grants.is_some());
         let grants = RwLock::new(grants.map(Arc::new));
         Arc::new(Self {
             grants,
             has_grants,
-            grants_changed: watch::Sender::new(()),
+            grants_change_sender: watch::Sender::new(()),
             usage_by_client: Mutex::default(),
             failed_logins: FailedLogins::default(),
-            audit,
+            audit_log,
             clock,
         })
     }
@@ -80,7 +85,7 @@ impl Access {
     pub fn replace_grants(&self, grants: Grants) {
         *self.grants.write() = Some(Arc::new(grants));
         self.has_grants.store(true, Ordering::Release);
-        self.grants_changed.send_replace(());
+        self.grants_change_sender.send_replace(());
         self.record_audit_entry(Entry {
             method: "grants".to_owned(),
             outcome: OUTCOME_OK.to_owned(),
@@ -89,13 +94,13 @@ impl Access {
     }
 
     fn record_audit_entry(&self, entry: Entry) {
-        if let Some(audit) = &self.audit {
+        if let Some(audit) = &self.audit_log {
             audit.record(entry);
         }
     }
 
     /// Audits a denied request, and returns its `NOT_GRANTED` error.
-    fn deny(&self, client: &str, method: &str, role: Role, namespace: Option<&str>) -> Failure {
+    fn deny_request(&self, client: &str, method: &str, role: Role, namespace: Option<&str>) -> Failure {
         let namespace = namespace.map(sanitize_namespace);
         let failure = not_granted_error(client, role, namespace);
         self.record_denial(client, method, namespace.unwrap_or_default(), failure.reason().as_str());
@@ -103,11 +108,11 @@ impl Access {
     }
 
     fn record_denial(&self, client: &str, method: &str, namespace: &str, outcome: &str) {
-        let Some(audit) = &self.audit else { return };
+        let Some(audit) = &self.audit_log else { return };
         if self
             .client_usage(&client.into())
             .denial_log_limiter
-            .try_acquire(self.clock.monotonic(), 1, DENIAL_LINES_BURST)
+            .try_acquire(self.clock.monotonic(), 1, AUDITED_DENIALS_BURST_MAX)
             .is_err()
         {
             return audit.count_omitted_denial();
@@ -122,9 +127,9 @@ impl Access {
     }
 
     /// Runs `check` now and after each change to the grants, and returns its first `Some` result.
-    async fn wait_for_grants<T>(&self, check: impl Fn() -> Option<T>) -> T {
+    async fn wait_for_grants_condition<T>(&self, check: impl Fn() -> Option<T>) -> T {
         // Subscribe before the first check, so that a change between the check and the wait is not missed.
-        let mut changes = self.grants_changed.subscribe();
+        let mut changes = self.grants_change_sender.subscribe();
         loop {
             if let Some(result) = check() {
                 return result;
@@ -137,28 +142,28 @@ impl Access {
     /// Waits until a client loses its last grant, so that its connection can be closed. Keeps waiting while
     /// the client has never had a grant, so that such a client stays connected and receives the error that
     /// explains the denial.
-    pub async fn wait_until_revoked(&self, client: &str) {
+    pub async fn wait_until_grants_revoked(&self, client: &str) {
         let has_grant = || self.grants.read().as_ref().is_none_or(|grants| grants.has_any_grant(client));
-        self.wait_for_grants(|| has_grant().then_some(())).await;
-        self.wait_for_grants(|| (!has_grant()).then_some(())).await;
+        self.wait_for_grants_condition(|| has_grant().then_some(())).await;
+        self.wait_for_grants_condition(|| (!has_grant()).then_some(())).await;
     }
 
     /// Returns the `Caller` for a TLS peer identity. Grants and limits do not apply to other nodes, or to
     /// requests from this process, for which `identity` is `None`.
     pub fn caller(self: &Arc<Self>, identity: Option<&PeerIdentity>) -> Caller {
         match identity {
-            Some(PeerIdentity::Client { name }) => self.client(name),
+            Some(PeerIdentity::Client { name }) => self.caller_for_client(name),
             Some(PeerIdentity::Node { .. }) | None => {
-                Caller { access: self.clone(), client_name: None, usage: None }
+                Caller { access_control: self.clone(), client_name: None, usage: None }
             }
         }
     }
 
     /// Returns the `Caller` for the client with this name.
-    pub fn client(self: &Arc<Self>, name: &str) -> Caller {
+    pub fn caller_for_client(self: &Arc<Self>, name: &str) -> Caller {
         let client: Arc<str> = name.into();
         let usage = self.grants.read().is_some().then(|| self.client_usage(&client));
-        Caller { access: self.clone(), client_name: Some(client), usage }
+        Caller { access_control: self.clone(), client_name: Some(client), usage }
     }
 
     fn client_usage(&self, client: &Arc<str>) -> Arc<ClientUsage> {
@@ -182,17 +187,17 @@ impl Access {
     /// # Errors
     /// Fails with `NOT_GRANTED` if the client has no grants, or if the method requires the `operate` role and
     /// the client lacks it.
-    pub fn may_call(&self, identity: &PeerIdentity, path: &str) -> Result<(), Failure> {
+    pub fn check_method_access(&self, identity: &PeerIdentity, path: &str) -> Result<(), Failure> {
         let (PeerIdentity::Client { name }, Some(grants)) = (identity, self.grants.read().clone()) else {
             return Ok(());
         };
-        let role = role_of(path);
+        let role = role_for_method(path);
         match role {
             Some(Role::Operate) if !grants.allows(name, Role::Operate, None) => {
-                Err(self.deny(name, sanitize_path(path), Role::Operate, None))
+                Err(self.deny_request(name, sanitize_path(path), Role::Operate, None))
             }
             _ if grants.has_any_grant(name) => Ok(()),
-            role => Err(self.deny(name, sanitize_path(path), role.unwrap_or(Role::Operate), None)),
+            role => Err(self.deny_request(name, sanitize_path(path), role.unwrap_or(Role::Operate), None)),
         }
     }
 }
@@ -200,7 +205,7 @@ impl Access {
 /// Returns `namespace` if it is empty or a valid name, and a placeholder otherwise. Errors and audit lines
 /// must not repeat an invalid name, which could be huge or contain a secret.
 fn sanitize_namespace(namespace: &str) -> &str {
-    if namespace.is_empty() || valid_name(namespace) { namespace } else { "(invalid)" }
+    if namespace.is_empty() || is_valid_name(namespace) { namespace } else { "(invalid)" }
 }
 
 fn not_granted_error(client: &str, role: Role, namespace: Option<&str>) -> Failure {
@@ -213,11 +218,29 @@ fn not_granted_error(client: &str, role: Role, namespace: Option<&str>) -> Failu
     }
 }
 
-impl Access {
+impl AccessControl {
     #[deprecated(note = "renamed to `replace_grants`")]
     #[doc(hidden)]
     pub fn renew(&self, grants: Grants) {
         self.replace_grants(grants)
+    }
+}
+
+#[deprecated(note = "renamed to `AccessControl`")]
+#[doc(hidden)]
+pub type Access = AccessControl;
+
+impl AccessControl {
+    #[deprecated(note = "renamed to `caller_for_client`")]
+    #[doc(hidden)]
+    pub fn client(self: &Arc<Self>, name: &str) -> Caller {
+        self.caller_for_client(name)
+    }
+
+    #[deprecated(note = "renamed to `check_method_access`")]
+    #[doc(hidden)]
+    pub fn may_call(&self, identity: &PeerIdentity, path: &str) -> Result<(), Failure> {
+        self.check_method_access(identity, path)
     }
 }
 

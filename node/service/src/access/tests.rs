@@ -33,23 +33,25 @@ impl Clock for FrozenClock {
     }
 }
 
-fn access_with_grants(text: &str) -> Arc<Access> {
-    Access::new(Some(Grants::parse(text).unwrap()), None, Arc::new(FrozenClock))
+fn access_with_grants(text: &str) -> Arc<AccessControl> {
+    AccessControl::new(Some(Grants::parse(text).unwrap()), None, Arc::new(FrozenClock))
 }
 
 #[test]
 fn allows_only_granted_roles_and_namespaces() {
     let access = access_with_grants(GRANTS_FILE);
-    let is_allowed =
-        |client: &str, role, namespace| access.client(client).admit("Get", role, namespace).is_ok();
+    let is_allowed = |client: &str, role, namespace| {
+        access.caller_for_client(client).admit_request("Get", role, namespace).is_ok()
+    };
     assert!(is_allowed("shop", Role::App, "shop") && is_allowed("shop", Role::Read, "cart-eu"));
     assert!(!is_allowed("shop", Role::Admin, "shop") && !is_allowed("shop", Role::App, "bank"));
     assert!(!is_allowed("ops", Role::Read, "shop") && !is_allowed("stranger", Role::Read, "shop"));
     assert!(
-        access.client("shop").can_see_namespace("cart-") && !access.client("shop").can_see_namespace("bank")
+        access.caller_for_client("shop").can_see_namespace("cart-")
+            && !access.caller_for_client("shop").can_see_namespace("bank")
     );
-    assert!(access.caller(None).admit("Get", Role::Admin, "bank").is_ok(), "this process itself");
-    let denial = access.client("shop").admit("Get", Role::Export, "shop").unwrap_err();
+    assert!(access.caller(None).admit_request("Get", Role::Admin, "bank").is_ok(), "this process itself");
+    let denial = access.caller_for_client("shop").admit_request("Get", Role::Export, "shop").unwrap_err();
     assert_eq!((denial.reason(), denial.metadata_value("role")), (Reason::NotGranted, Some("export")));
 }
 
@@ -57,15 +59,15 @@ fn allows_only_granted_roles_and_namespaces() {
 fn cluster_methods_require_operate_role_and_unknown_clients_are_denied() {
     let access = access_with_grants(GRANTS_FILE);
     let client = |name: &str| PeerIdentity::Client { name: name.to_owned() };
-    let is_allowed = |name, method| access.may_call(&client(name), method).is_ok();
-    for (path, _) in METHODS {
+    let is_allowed = |name, method| access.check_method_access(&client(name), method).is_ok();
+    for (path, _) in METHOD_ROLES {
         assert!(!is_allowed("stranger", path), "{path}");
-        assert_eq!(is_allowed("shop", path), role_of(path) != Some(Role::Operate), "{path}");
+        assert_eq!(is_allowed("shop", path), role_for_method(path) != Some(Role::Operate), "{path}");
     }
     assert!(is_allowed("ops", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"));
     assert!(!is_allowed("shop", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"));
     let node = PeerIdentity::Node { name: "eu-1".into(), region: "eu".into() };
-    assert!(access.may_call(&node, METHODS[0].0).is_ok());
+    assert!(access.check_method_access(&node, METHOD_ROLES[0].0).is_ok());
 }
 
 #[test]
@@ -80,7 +82,7 @@ fn every_client_method_is_in_role_table() {
     }
     let is_internal =
         |path: &String| path.starts_with("/sojourn.replication.") || path.starts_with("/sojourn.membership.");
-    let known: BTreeSet<String> = METHODS.iter().map(|(path, _)| (*path).to_owned()).collect();
+    let known: BTreeSet<String> = METHOD_ROLES.iter().map(|(path, _)| (*path).to_owned()).collect();
     let missing: Vec<_> = paths.difference(&known).filter(|path| !is_internal(path)).collect();
     assert!(missing.is_empty() && paths.len() > 30, "{missing:?}");
 }
@@ -88,19 +90,20 @@ fn every_client_method_is_in_role_table() {
 #[test]
 fn rate_limited_client_gets_retry_delay() {
     let access = access_with_grants(GRANTS_FILE);
-    let first = access.client("shop");
-    let second = access.client("shop");
+    let first = access.caller_for_client("shop");
+    let second = access.caller_for_client("shop");
     assert!(
-        first.admit("Get", Role::Read, "shop").is_ok() && second.admit("Get", Role::Read, "shop").is_ok()
+        first.admit_request("Get", Role::Read, "shop").is_ok()
+            && second.admit_request("Get", Role::Read, "shop").is_ok()
     );
-    assert!(first.admit("Get", Role::Read, "shop").is_ok());
-    let rejection = second.admit("Get", Role::Read, "shop").unwrap_err();
+    assert!(first.admit_request("Get", Role::Read, "shop").is_ok());
+    let rejection = second.admit_request("Get", Role::Read, "shop").unwrap_err();
     assert_eq!(rejection.reason(), Reason::TooManyCalls);
     assert_eq!(rejection.into_error().retry_after_ms, 334);
     assert!(
         access
-            .client("ops")
-            .admit("Get", Role::Read, "shop")
+            .caller_for_client("ops")
+            .admit_request("Get", Role::Read, "shop")
             .is_err_and(|it| it.reason() == Reason::NotGranted)
     );
 }
@@ -110,18 +113,18 @@ fn enforces_namespace_quota() {
     let quotas = "[[quota]]\nnamespace = 'shop'\nsessions_max = 2\nbytes_max = 100\n[[quota]]\nnamespace = '*'\nsessions_max = 0";
     let access = access_with_grants(quotas);
     let without_quotas = access_with_grants(GRANTS_FILE);
-    let shop = access.client("shop");
-    assert!(shop.admit_session("shop", || (1, 99)).is_ok());
-    let rejection = shop.admit_session("shop", || (2, 9)).unwrap_err();
+    let shop = access.caller_for_client("shop");
+    assert!(shop.check_session_quota("shop", || (1, 99)).is_ok());
+    let rejection = shop.check_session_quota("shop", || (2, 9)).unwrap_err();
     assert_eq!((rejection.reason(), rejection.metadata_value("limit")), (Reason::NamespaceFull, Some("2")));
-    let rejection = shop.admit_session("shop", || (1, 100)).unwrap_err();
+    let rejection = shop.check_session_quota("shop", || (1, 100)).unwrap_err();
     assert_eq!((rejection.reason(), rejection.metadata_value("limit")), (Reason::NamespaceFull, Some("100")));
-    assert!(shop.admit_session("cart-eu", || (0, 0)).is_err(), "the others may have none");
+    assert!(shop.check_session_quota("cart-eu", || (0, 0)).is_err(), "the others may have none");
     assert!(
-        access.caller(None).admit_session("shop", || (9, 9)).is_ok(),
+        access.caller(None).check_session_quota("shop", || (9, 9)).is_ok(),
         "the first node has judged the client"
     );
-    assert!(without_quotas.client("shop").admit_session("shop", || (u64::MAX, 0)).is_ok());
+    assert!(without_quotas.caller_for_client("shop").check_session_quota("shop", || (u64::MAX, 0)).is_ok());
 }
 
 #[test]

@@ -7,10 +7,10 @@ use sojourn_base::rate_limiter::RateLimiter;
 
 #[derive(Default)]
 pub(super) struct ClientUsage {
-    pub(super) request_limiter: RateLimiter,
+    pub(super) request_rate_limiter: RateLimiter,
     /// Limits how many audit lines the client's denied requests produce.
     pub(super) denial_log_limiter: RateLimiter,
-    pub(super) in_flight: ConcurrencyCounter,
+    pub(super) in_flight_requests: ConcurrencyCounter,
     pub(super) redis_connections: ConcurrencyCounter,
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// the previous line.
 const SEAL_FIELD_PREFIX: &str = ",\"seal\":\"";
 /// The length of a line's seal (its keyed hash), in hexadecimal digits.
-const SEAL_DIGITS: usize = 64;
+const SEAL_HEX_DIGITS: usize = 64;
 /// The text with which every audit log line starts.
 const LINE_PREFIX: &str = "{\"number\":";
 /// The format version of newly written audit log lines.
@@ -101,7 +101,7 @@ impl<'a> SealedLine<'a> {
         let line = str::from_utf8(line).ok()?;
         let (text, rest) = line.rsplit_once(SEAL_FIELD_PREFIX)?;
         let seal = rest.strip_suffix("\"}")?;
-        let is_seal = seal.len() == SEAL_DIGITS && seal.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let is_seal = seal.len() == SEAL_HEX_DIGITS && seal.bytes().all(|digit| digit.is_ascii_hexdigit());
         is_seal.then_some(Self { text, seal, ..serde_json::from_str(line).ok()? })
     }
 
@@ -112,7 +112,7 @@ impl<'a> SealedLine<'a> {
 
 /// Returns whether `line` could be an audit log line that a crash left incomplete. Trailing zero bytes are
 /// ignored, because unwritten data may read as zeros after a power failure.
-pub(super) fn is_torn(line: &[u8]) -> bool {
+pub(super) fn is_torn_line(line: &[u8]) -> bool {
     let line = String::from_utf8_lossy(line);
     let line = line.trim_end_matches('\0');
     let is_unfinished =
@@ -122,30 +122,36 @@ pub(super) fn is_torn(line: &[u8]) -> bool {
 
 /// The state of the audit log's hash chain: the number and keyed hash of the last line.
 #[derive(Clone)]
-pub(super) struct Chain {
-    key: [u8; 32],
-    node: String,
-    pub(super) last_number: u64,
+pub(super) struct HashChain {
+    hash_key: [u8; 32],
+    node_name: String,
+    pub(super) last_line_number: u64,
     last_seal: String,
     pub(super) ends_in_format_1: bool,
 }
 
-impl Chain {
+impl HashChain {
     /// Creates the chain for an empty log.
-    pub(super) fn new(key: [u8; 32], node: &str) -> Self {
-        Self { key, node: node.to_owned(), last_number: 0, last_seal: String::new(), ends_in_format_1: false }
+    pub(super) fn new(hash_key: [u8; 32], node: &str) -> Self {
+        Self {
+            hash_key,
+            node_name: node.to_owned(),
+            last_line_number: 0,
+            last_seal: String::new(),
+            ends_in_format_1: false,
+        }
     }
 
     /// Formats `entry` as the next line, with its keyed hash and line break, and advances the chain. Set
     /// `starts_file` for a file's first line, which includes the previous line's hash.
     pub(super) fn append_line(&mut self, entry: &Entry, starts_file: bool) -> String {
-        self.last_number += 1;
+        self.last_line_number += 1;
         let line = UnsealedLine {
-            number: self.last_number,
-            node: &self.node,
+            number: self.last_line_number,
+            node: &self.node_name,
             format: FORMAT_VERSION,
             entry,
-            previous: (starts_file && self.last_number > 1).then_some(&self.last_seal),
+            previous: (starts_file && self.last_line_number > 1).then_some(&self.last_seal),
             after_format_1: std::mem::take(&mut self.ends_in_format_1),
         };
         let mut text = serde_json::to_string(&line).unwrap_or_default();
@@ -157,32 +163,32 @@ impl Chain {
     }
 
     fn compute_seal(&self, text: &str) -> String {
-        let mut hasher = blake3::Hasher::new_keyed(&self.key);
+        let mut hasher = blake3::Hasher::new_keyed(&self.hash_key);
         hasher.update(self.last_seal.as_bytes()).update(text.as_bytes()).finalize().to_hex().to_string()
     }
 
     /// Starts the chain at `line`, the oldest line that file rotation has not deleted. Returns whether that
     /// line is authentic.
-    pub(super) fn verify_first(&mut self, line: &SealedLine<'_>) -> bool {
+    pub(super) fn verify_first_line(&mut self, line: &SealedLine<'_>) -> bool {
         if let Some(previous) = line.previous {
             previous.clone_into(&mut self.last_seal);
-            self.last_number = line.number.saturating_sub(1);
+            self.last_line_number = line.number.saturating_sub(1);
         }
-        self.verify_next(line)
+        self.verify_next_line(line)
     }
 
     /// Advances the chain to `line`. Returns whether the line has the expected number and a valid keyed hash.
-    pub(super) fn verify_next(&mut self, line: &SealedLine<'_>) -> bool {
-        let is_valid =
-            self.last_number.checked_add(1) == Some(line.number) && self.compute_seal(line.text) == line.seal;
-        self.resume_after(line);
+    pub(super) fn verify_next_line(&mut self, line: &SealedLine<'_>) -> bool {
+        let is_valid = self.last_line_number.checked_add(1) == Some(line.number)
+            && self.compute_seal(line.text) == line.seal;
+        self.resume_after_line(line);
         is_valid
     }
 
     /// Advances the chain to `line` without verifying it.
-    pub(super) fn resume_after(&mut self, line: &SealedLine<'_>) {
+    pub(super) fn resume_after_line(&mut self, line: &SealedLine<'_>) {
         line.seal.clone_into(&mut self.last_seal);
-        self.last_number = line.number;
+        self.last_line_number = line.number;
         self.ends_in_format_1 = line.is_format_1();
     }
 }

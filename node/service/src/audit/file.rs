@@ -6,23 +6,23 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use super::AuditConfig;
-use super::chain::{Chain, Entry, SealedLine, is_torn};
+use super::chain::{Entry, HashChain, SealedLine, is_torn_line};
 
 /// The number of bytes that are first read from the end of a file to find its last line. More are read if
 /// needed, because earlier releases could write longer lines.
-const INITIAL_TAIL_BYTES: u64 = 64 << 10;
+const INITIAL_TAIL_READ_BYTES: u64 = 64 << 10;
 
 /// The writer for the current audit log file.
-pub(super) struct LogFile {
+pub(super) struct AuditFileWriter {
     config: AuditConfig,
     file: Option<File>,
-    chain: Chain,
+    chain: HashChain,
     /// Whether the current file already has a complete line. If not, the next line must include the previous
     /// line's hash, so that the file can be verified without older files.
-    has_sealed_line: bool,
+    has_complete_line: bool,
     /// Whether opening the log removed a last line that a crash had left incomplete. The log must then report
     /// one lost line.
-    pub(super) removed_torn_line: bool,
+    pub(super) has_removed_torn_line: bool,
 }
 
 /// Returns the path of the rotated file with this `index`. Index 0 is the current file.
@@ -35,15 +35,15 @@ pub(super) fn rotated_path(path: &Path, index: u32) -> PathBuf {
     name.into()
 }
 
-impl LogFile {
+impl AuditFileWriter {
     /// Opens the current file, and resumes the hash chain after the log's last line.
-    pub(super) fn open(config: &AuditConfig, chain: Chain) -> Result<Self, String> {
+    pub(super) fn open(config: &AuditConfig, chain: HashChain) -> Result<Self, String> {
         let mut log = Self {
             config: config.clone(),
             file: None,
             chain,
-            has_sealed_line: false,
-            removed_torn_line: false,
+            has_complete_line: false,
+            has_removed_torn_line: false,
         };
         log.resume_chain().map_err(|error| {
             format!("cannot write the audit log {} (audit.file): {error}", config.file.display())
@@ -63,9 +63,9 @@ impl LogFile {
             };
             self.repair_tail(&path, &tail)?;
             has_torn_lines |= tail.has_torn_lines;
-            if let Some(line) = tail.last_sealed_line.as_deref().and_then(SealedLine::parse) {
-                self.chain.resume_after(&line);
-                self.has_sealed_line = index == 0;
+            if let Some(line) = tail.last_complete_line.as_deref().and_then(SealedLine::parse) {
+                self.chain.resume_after_line(&line);
+                self.has_complete_line = index == 0;
                 break;
             }
         }
@@ -80,9 +80,9 @@ impl LogFile {
         match tail.ending {
             FileEnding::LineBreak => Ok(()),
             FileEnding::MissingLineBreak => open()?.write_all(b"\n"),
-            FileEnding::TornLine { offset } => {
-                self.removed_torn_line = true;
-                open()?.set_len(offset)
+            FileEnding::TornLine { start_offset } => {
+                self.has_removed_torn_line = true;
+                open()?.set_len(start_offset)
             }
         }
     }
@@ -91,12 +91,13 @@ impl LogFile {
     /// none.
     pub(super) fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
         let mut file_bytes = self.ensure_open()?.metadata()?.len();
-        let (mut text, mut chain) = self.seal_entries(entries, file_bytes == 0 || !self.has_sealed_line);
+        let (mut text, mut chain) =
+            self.format_chained_lines(entries, file_bytes == 0 || !self.has_complete_line);
         if file_bytes > 0 && file_bytes + text.len() as u64 > self.config.file_bytes_max {
-            self.rotate()?;
+            self.rotate_files()?;
             file_bytes = 0;
             // Seal the entries again, because the first line of a new file must include the previous seal.
-            (text, chain) = self.seal_entries(entries, true);
+            (text, chain) = self.format_chained_lines(entries, true);
         }
         let file = self.ensure_open()?;
         if let Err(error) = file.write_all(text.as_bytes()) {
@@ -106,13 +107,13 @@ impl LogFile {
             return Err(error);
         }
         self.chain = chain;
-        self.has_sealed_line = true;
+        self.has_complete_line = true;
         Ok(())
     }
 
     /// Formats `entries` as hash-chained lines, and returns the lines and the advanced chain. Works on a copy
     /// of the chain, so that a failed write leaves `self.chain` unchanged.
-    fn seal_entries(&self, entries: &[Entry], starts_file: bool) -> (String, Chain) {
+    fn format_chained_lines(&self, entries: &[Entry], starts_file: bool) -> (String, HashChain) {
         let mut chain = self.chain.clone();
         let lines = entries
             .iter()
@@ -136,7 +137,7 @@ impl LogFile {
         Ok(self.file.insert(options.open(&self.config.file)?))
     }
 
-    fn rotate(&mut self) -> io::Result<()> {
+    fn rotate_files(&mut self) -> io::Result<()> {
         if let Some(file) = self.file.take() {
             file.sync_data()?;
         }
@@ -157,7 +158,7 @@ impl LogFile {
 /// The state of the end of an audit log file: its last complete line, and any incomplete lines after it.
 struct FileTail {
     /// The last complete line, or `None` if the file has no complete line.
-    last_sealed_line: Option<Vec<u8>>,
+    last_complete_line: Option<Vec<u8>>,
     /// Whether incomplete lines that end with a line break follow the last complete line. Only the older log
     /// format 1 left such lines after a crash.
     has_torn_lines: bool,
@@ -169,7 +170,7 @@ enum FileEnding {
     /// The last line is complete except for its line break.
     MissingLineBreak,
     TornLine {
-        offset: u64,
+        start_offset: u64,
     },
 }
 
@@ -177,7 +178,7 @@ impl FileTail {
     fn read(path: &Path) -> io::Result<Self> {
         let mut file = File::open(path)?;
         let length = file.metadata()?.len();
-        let mut window = INITIAL_TAIL_BYTES;
+        let mut window = INITIAL_TAIL_READ_BYTES;
         loop {
             let start = length.saturating_sub(window);
             let mut bytes = Vec::new();
@@ -189,7 +190,7 @@ impl FileTail {
                 lines.remove(0);
             }
             let tail = Self::from_lines(&lines, length)?;
-            if tail.last_sealed_line.is_some() || start == 0 {
+            if tail.last_complete_line.is_some() || start == 0 {
                 return Ok(tail);
             }
             window *= 2;
@@ -201,17 +202,17 @@ impl FileTail {
     fn from_lines(lines: &[&[u8]], length: u64) -> io::Result<Self> {
         let last_sealed = lines.iter().rposition(|line| SealedLine::parse(line).is_some());
         let rest = &lines[last_sealed.map_or(0, |index| index + 1)..];
-        if !rest.iter().all(|line| is_torn(line)) {
+        if !rest.iter().all(|line| is_torn_line(line)) {
             let problem = "its last line is not an audit log entry; move the file away to start a new log";
             return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
         }
         let ending = match rest.last() {
             None => FileEnding::MissingLineBreak,
             Some([]) => FileEnding::LineBreak,
-            Some(torn) => FileEnding::TornLine { offset: length - torn.len() as u64 },
+            Some(torn) => FileEnding::TornLine { start_offset: length - torn.len() as u64 },
         };
         Ok(Self {
-            last_sealed_line: last_sealed.map(|index| lines[index].to_vec()),
+            last_complete_line: last_sealed.map(|index| lines[index].to_vec()),
             has_torn_lines: rest.len() > 1,
             ending,
         })

@@ -13,7 +13,7 @@ use sojourn_base::status::{Failure, Reason};
 use tokio::sync::mpsc;
 
 pub use chain::Entry;
-pub use sojourn_config::{AuditConfig, OnFailure};
+pub use sojourn_config::{AuditConfig, AuditFailureAction};
 pub use verify::{VerifiedLog, VerifyError, verify};
 
 // Former names of the items above.
@@ -21,8 +21,13 @@ pub use verify::{VerifiedLog, VerifyError, verify};
 #[doc(hidden)]
 pub use self::verify::Verified;
 
-use self::chain::Chain;
-use self::file::LogFile;
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use sojourn_config::OnFailure;
+
+use self::chain::HashChain;
+use self::file::AuditFileWriter;
 
 /// The maximum number of entries that are queued for writing. Further entries are dropped and counted.
 const QUEUED_ENTRIES_MAX: usize = 1 << 16;
@@ -32,21 +37,21 @@ const BATCH_ENTRIES_MAX: usize = 1_024;
 const WRITE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A handle to the audit log. It queues entries for a background thread, so requests never wait for the disk.
-pub struct Audit {
+pub struct AuditLog {
     queue: mpsc::Sender<Entry>,
-    state: Arc<WriterState>,
-    on_failure: OnFailure,
+    writer_state: Arc<WriterState>,
+    write_failure_policy: AuditFailureAction,
     clock: Arc<dyn Clock>,
 }
 
 #[derive(Default)]
 struct WriterState {
-    has_failed: AtomicBool,
-    lost_lines: AtomicU64,
-    omitted_denials: AtomicU64,
+    is_failing: AtomicBool,
+    lost_line_count: AtomicU64,
+    omitted_denial_count: AtomicU64,
 }
 
-impl Audit {
+impl AuditLog {
     /// Opens the audit log for appending. `key` is the secret that authenticates the lines, and `node` is the
     /// node name that each line includes.
     ///
@@ -58,24 +63,31 @@ impl Audit {
         node: &str,
         env: &Environment,
     ) -> Result<Arc<Self>, String> {
-        let file = LogFile::open(config, Chain::new(key, node))?;
+        let file = AuditFileWriter::open(config, HashChain::new(key, node))?;
         let (queue, receiver) = mpsc::channel(QUEUED_ENTRIES_MAX);
         let state = Arc::new(WriterState {
-            lost_lines: u64::from(file.removed_torn_line).into(),
+            lost_line_count: u64::from(file.has_removed_torn_line).into(),
             ..WriterState::default()
         });
         let writer_state = state.clone();
         let clock = env.clock.clone();
         env.spawn.blocking(Box::new(move || run_writer(receiver, file, &writer_state, &*clock)));
-        Ok(Arc::new(Self { queue, state, on_failure: config.on_failure, clock: env.clock.clone() }))
+        Ok(Arc::new(Self {
+            queue,
+            writer_state: state,
+            write_failure_policy: config.on_failure,
+            clock: env.clock.clone(),
+        }))
     }
 
     /// Checks that a request that must be audited may run, given the current state of the audit log.
     ///
     /// # Errors
     /// Fails if the log cannot be written and `audit.on_failure` is `refuse`.
-    pub fn admit(&self) -> Result<(), Failure> {
-        if self.on_failure == OnFailure::Refuse && self.state.has_failed.load(Ordering::Relaxed) {
+    pub fn admit_audited_request(&self) -> Result<(), Failure> {
+        if self.write_failure_policy == AuditFailureAction::Refuse
+            && self.writer_state.is_failing.load(Ordering::Relaxed)
+        {
             let message =
                 "the request was rejected because this node cannot write its audit log (audit.on_failure)";
             return Err(Failure::new(Reason::AuditFailed, message));
@@ -86,25 +98,25 @@ impl Audit {
     /// Counts a denied request that is not logged individually, because its client has had too many denials.
     /// The next audit entry reports the count.
     pub fn count_omitted_denial(&self) {
-        self.state.omitted_denials.fetch_add(1, Ordering::Relaxed);
+        self.writer_state.omitted_denial_count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Timestamps an entry and queues it for writing. If the queue is full, the entry is dropped and counted
     /// as lost.
     pub fn record(&self, entry: Entry) {
-        let omitted_denials = self.state.omitted_denials.swap(0, Ordering::Relaxed);
+        let omitted_denials = self.writer_state.omitted_denial_count.swap(0, Ordering::Relaxed);
         let entry = Entry { at_ms: self.clock.wall_ms(), omitted_denials, ..entry };
         if self.queue.try_send(entry).is_err() {
-            self.state.lost_lines.fetch_add(1, Ordering::Relaxed);
-            self.state.has_failed.store(true, Ordering::Relaxed);
+            self.writer_state.lost_line_count.fetch_add(1, Ordering::Relaxed);
+            self.writer_state.is_failing.store(true, Ordering::Relaxed);
         }
     }
 }
 
-impl Drop for Audit {
+impl Drop for AuditLog {
     fn drop(&mut self) {
         // Write a final line, so that the count of omitted denials is not lost.
-        if self.state.omitted_denials.load(Ordering::Relaxed) > 0 {
+        if self.writer_state.omitted_denial_count.load(Ordering::Relaxed) > 0 {
             self.record(Entry::default());
         }
     }
@@ -113,7 +125,7 @@ impl Drop for Audit {
 /// Writes queued entries in batches, and retries failed writes, until the `AuditLog` is dropped.
 fn run_writer(
     mut receiver: mpsc::Receiver<Entry>,
-    mut file: LogFile,
+    mut file: AuditFileWriter,
     state: &WriterState,
     clock: &dyn Clock,
 ) {
@@ -125,12 +137,12 @@ fn run_writer(
         {
             entries.push(next);
         }
-        let lost = state.lost_lines.swap(0, Ordering::Relaxed);
+        let lost = state.lost_line_count.swap(0, Ordering::Relaxed);
         if lost > 0 {
             entries.push(Entry { at_ms: clock.wall_ms(), lost, ..Entry::default() });
         }
         while let Err(error) = file.append(&entries) {
-            if !state.has_failed.swap(true, Ordering::Relaxed) {
+            if !state.is_failing.swap(true, Ordering::Relaxed) {
                 sojourn_base::error!(%error, "cannot write the audit log");
             }
             // The `AuditLog` has been dropped, so stop retrying instead of blocking the shutdown.
@@ -140,9 +152,21 @@ fn run_writer(
             std::thread::sleep(WRITE_RETRY_DELAY);
         }
         entries.clear();
-        if state.has_failed.swap(false, Ordering::Relaxed) {
+        if state.is_failing.swap(false, Ordering::Relaxed) {
             sojourn_base::info!("the audit log is writable again");
         }
+    }
+}
+
+#[deprecated(note = "renamed to `AuditLog`")]
+#[doc(hidden)]
+pub type Audit = AuditLog;
+
+impl AuditLog {
+    #[deprecated(note = "renamed to `admit_audited_request`")]
+    #[doc(hidden)]
+    pub fn admit(&self) -> Result<(), Failure> {
+        self.admit_audited_request()
     }
 }
 

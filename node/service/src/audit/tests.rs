@@ -18,7 +18,7 @@ fn test_config(dir: &tempfile::TempDir) -> AuditConfig {
 /// Simulates `runs` consecutive node runs, each of which appends `lines` lines.
 fn write_across_restarts(config: &AuditConfig, runs: u64, lines: u64) {
     for _ in 0..runs {
-        let mut file = LogFile::open(config, Chain::new(KEY, "eu-1")).unwrap();
+        let mut file = AuditFileWriter::open(config, HashChain::new(KEY, "eu-1")).unwrap();
         for _ in 0..lines {
             file.append(&[sample_entry("Revoke")]).unwrap();
         }
@@ -116,7 +116,7 @@ fn rejects_and_preserves_non_audit_file() {
     let config = test_config(&dir);
     for text in ["something else\n", "something else"] {
         std::fs::write(&config.file, text).unwrap();
-        let opened = LogFile::open(&config, Chain::new(KEY, "eu-1"));
+        let opened = AuditFileWriter::open(&config, HashChain::new(KEY, "eu-1"));
         assert!(opened.is_err_and(|error| error.contains("move the file away")));
         assert_eq!(std::fs::read_to_string(&config.file).unwrap(), text);
     }
@@ -136,7 +136,7 @@ fn verifies_and_extends_format_1_log() {
         let first = rotated_away as u64 + 1;
         let expected = VerifiedLog { first, torn: 2, first_is_verified: first == 1, ..intact_log(4) };
         assert_eq!(verify(&config.file, key).unwrap(), expected);
-        LogFile::open(&config, Chain::new(key, "eu-1"))
+        AuditFileWriter::open(&config, HashChain::new(key, "eu-1"))
             .unwrap()
             .append(&[sample_entry("Create"), sample_entry("Revoke")])
             .unwrap();
@@ -148,14 +148,16 @@ fn verifies_and_extends_format_1_log() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_failure_setting_applies_while_log_is_unwritable() {
-    for (on_failure, is_rejected) in [(OnFailure::Refuse, true), (OnFailure::Continue, false)] {
+    for (on_failure, is_rejected) in
+        [(AuditFailureAction::Refuse, true), (AuditFailureAction::Continue, false)]
+    {
         let dir = tempfile::tempdir().unwrap();
         let log_dir = dir.path().join("logs");
         std::fs::create_dir(&log_dir).unwrap();
         // Every line triggers a rotation, which fails while the directory is missing.
         let file = log_dir.join("audit.jsonl");
         let config = AuditConfig { file: file.clone(), on_failure, file_bytes_max: 1, files_max: 2 };
-        let audit = Audit::open(&config, KEY, "eu-1", &Environment::real()).unwrap();
+        let audit = AuditLog::open(&config, KEY, "eu-1", &Environment::real()).unwrap();
         audit.record(sample_entry("Create"));
         let wait_until = async |condition: &dyn Fn() -> bool| {
             while !condition() {
@@ -165,10 +167,13 @@ async fn on_failure_setting_applies_while_log_is_unwritable() {
         wait_until(&|| std::fs::metadata(&file).is_ok_and(|file| file.len() > 0)).await;
         std::fs::remove_dir_all(&log_dir).unwrap();
         audit.record(sample_entry("Revoke"));
-        wait_until(&|| audit.state.has_failed.load(Ordering::Relaxed)).await;
-        assert_eq!(audit.admit().is_err(), is_rejected);
+        wait_until(&|| audit.writer_state.is_failing.load(Ordering::Relaxed)).await;
+        assert_eq!(audit.admit_audited_request().is_err(), is_rejected);
         std::fs::create_dir(&log_dir).unwrap();
-        wait_until(&|| audit.admit().is_ok() && !audit.state.has_failed.load(Ordering::Relaxed)).await;
+        wait_until(&|| {
+            audit.admit_audited_request().is_ok() && !audit.writer_state.is_failing.load(Ordering::Relaxed)
+        })
+        .await;
         assert_eq!(verify(&file, KEY).unwrap().last, 2);
     }
 }

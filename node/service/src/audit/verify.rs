@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
-use super::chain::{Chain, SealedLine, is_torn};
+use super::chain::{HashChain, SealedLine, is_torn_line};
 use super::file::rotated_path;
-use sojourn_config::AUDIT_FILES_MAX;
+use sojourn_config::AUDIT_FILES_MAX_CEILING;
 
 /// A summary of an audit log that passed verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,12 +55,14 @@ pub enum VerifyError {
 pub fn verify(path: &Path, key: [u8; 32]) -> Result<VerifiedLog, VerifyError> {
     // Check every index instead of stopping at the first missing one, so that deleting a file cannot hide the
     // older ones.
-    let older_files =
-        (1..AUDIT_FILES_MAX).rev().map(|index| rotated_path(path, index)).filter(|path| path.exists());
+    let older_files = (1..AUDIT_FILES_MAX_CEILING)
+        .rev()
+        .map(|index| rotated_path(path, index))
+        .filter(|path| path.exists());
     let paths: Vec<PathBuf> = older_files.chain([path.to_owned()]).collect();
     let summary =
         VerifiedLog { first: 0, last: 0, files: paths.len() as u32, torn: 0, first_is_verified: true };
-    let mut verifier = Verifier { chain: Chain::new(key, ""), summary, deferred_error: None };
+    let mut verifier = Verifier { chain: HashChain::new(key, ""), summary, deferred_error: None };
     for path in &paths {
         verifier.verify_file(path)?;
     }
@@ -68,7 +70,7 @@ pub fn verify(path: &Path, key: [u8; 32]) -> Result<VerifiedLog, VerifyError> {
 }
 
 struct Verifier {
-    chain: Chain,
+    chain: HashChain,
     summary: VerifiedLog,
     /// The error for a line that only the older log format 1 permits, such as an incomplete line. The error
     /// is discarded if an authentic line proves that the log used that format.
@@ -97,7 +99,7 @@ impl Verifier {
     ) -> Result<(), VerifyError> {
         let text = bytes.strip_suffix(b"\n").unwrap_or(bytes);
         let Some(line) = SealedLine::parse(text) else {
-            if !is_torn(text) {
+            if !is_torn_line(text) {
                 return Err(tamper_error());
             }
             self.summary.torn += u64::from(!text.is_empty());
@@ -113,7 +115,7 @@ impl Verifier {
             self.summary.first = line.number;
         }
         let is_authentic =
-            if is_first { self.chain.verify_first(&line) } else { self.chain.verify_next(&line) };
+            if is_first { self.chain.verify_first_line(&line) } else { self.chain.verify_next_line(&line) };
         if is_authentic {
             let proves_format_1 = line.is_format_1() || line.after_format_1;
             return self.deferred_error.take().filter(|_| !proves_format_1).map_or(Ok(()), Err);
@@ -129,7 +131,7 @@ impl Verifier {
     }
 
     fn finish(self) -> Result<VerifiedLog, VerifyError> {
-        let verified = VerifiedLog { last: self.chain.last_number, ..self.summary };
+        let verified = VerifiedLog { last: self.chain.last_line_number, ..self.summary };
         let has_authentic_line = verified.first_is_verified || verified.last > verified.first;
         match self.deferred_error {
             Some(error) if !(self.chain.ends_in_format_1 && has_authentic_line) => Err(error),

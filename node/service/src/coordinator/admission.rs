@@ -6,7 +6,7 @@ use std::time::Duration;
 use sojourn_base::status::{Failure, Reason};
 use tokio::sync::SemaphorePermit;
 
-use super::{Attempt, Coordinator, Deadline, Progress, Target};
+use super::{Attempt, Coordinator, Deadline, RequestProgress, SessionTarget};
 
 /// The maximum time that a request waits for this node to catch up on replicated writes. It is long enough
 /// for one round trip between regions.
@@ -17,18 +17,18 @@ impl Coordinator {
     ///
     /// # Errors
     /// The node is not ready or is overloaded, the deadline passed, or the request failed.
-    pub async fn run_admitted<T, Outcome: Future<Output = Result<T, Failure>>>(
+    pub async fn run_with_in_flight_slot<T, Outcome: Future<Output = Result<T, Failure>>>(
         &self,
         timeout: Option<Duration>,
         handler: impl FnOnce(Deadline) -> Outcome,
     ) -> Result<T, Failure> {
-        let _slot = self.acquire_slot()?;
+        let _slot = self.acquire_in_flight_slot()?;
         self.run_with_deadline(timeout, handler).await
     }
 
     /// Acquires one of this node's slots for in-flight requests. A graceful shutdown waits until the slot is
     /// released. Fails if the node is not ready or has no free slot.
-    pub(crate) fn acquire_slot(&self) -> Result<SemaphorePermit<'_>, Failure> {
+    pub(crate) fn acquire_in_flight_slot(&self) -> Result<SemaphorePermit<'_>, Failure> {
         let slot = self.in_flight_slots.try_acquire();
         // Shutdown marks the node as not ready and then waits for all slots. Taking the slot before the
         // readiness check ensures that no write is accepted after the final flush to disk.
@@ -42,7 +42,7 @@ impl Coordinator {
     /// Returns the wall-clock time in milliseconds since the Unix epoch. If the clock cannot be trusted, an
     /// admitted request fails. Any other request first waits for admission, whose checks then produce the
     /// client's error.
-    pub(super) fn now_ms(&self, progress: &Progress) -> Attempt<u64> {
+    pub(super) fn trusted_now_ms(&self, progress: &RequestProgress) -> Attempt<u64> {
         self.engine.trusted_wall_ms().or_else(|error| {
             progress.require_admission()?;
             Err(error.into())
@@ -87,11 +87,11 @@ impl Coordinator {
 
     /// Waits until this node has caught up with its peers, so that a request can be served from local state.
     pub(crate) async fn wait_until_caught_up(&self, timeout: Duration) -> Result<(), Failure> {
-        if self.engine.is_current() {
+        if self.engine.is_caught_up() {
             return Ok(());
         }
-        let caught_up = tokio::time::timeout(timeout, self.engine.wait_current(true));
-        match self.shutdown.run_until_cancelled(caught_up).await {
+        let caught_up = tokio::time::timeout(timeout, self.engine.wait_for_caught_up_state(true));
+        match self.shutdown_token.run_until_cancelled(caught_up).await {
             Some(Ok(())) => Ok(()),
             _ => Err(Failure::new(Reason::NotReady, "this node is catching up with its peers")),
         }
@@ -106,7 +106,7 @@ impl Coordinator {
     /// Returns whether this node has recently applied a write that had `idempotency_key` to the session in
     /// `target`.
     #[must_use]
-    pub fn has_applied_write(&self, target: Target, idempotency_key: &[u8]) -> bool {
+    pub fn has_applied_write(&self, target: SessionTarget, idempotency_key: &[u8]) -> bool {
         self.engine.is_duplicate_request(&target.key, idempotency_key)
     }
 
@@ -120,14 +120,14 @@ impl Coordinator {
 }
 
 impl Coordinator {
-    #[deprecated(note = "renamed to `run_admitted`")]
+    #[deprecated(note = "renamed to `run_with_in_flight_slot`")]
     #[doc(hidden)]
     pub async fn admitted<T, Outcome: Future<Output = Result<T, Failure>>>(
         &self,
         timeout: Option<Duration>,
         handler: impl FnOnce(Deadline) -> Outcome,
     ) -> Result<T, Failure> {
-        self.run_admitted(timeout, handler).await
+        self.run_with_in_flight_slot(timeout, handler).await
     }
 
     #[deprecated(note = "renamed to `run_with_deadline`")]
@@ -148,7 +148,7 @@ impl Coordinator {
 
     #[deprecated(note = "renamed to `has_applied_write`")]
     #[doc(hidden)]
-    pub fn has_done(&self, target: Target, idempotency_key: &[u8]) -> bool {
+    pub fn has_done(&self, target: SessionTarget, idempotency_key: &[u8]) -> bool {
         self.has_applied_write(target, idempotency_key)
     }
 

@@ -6,64 +6,64 @@ use sojourn_model::session::{DecodeError, Key, Partition, VersionVector};
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::{ClockError, EngineError};
 
-use super::Target;
+use super::SessionTarget;
 use super::commit::{PendingCommit, PendingConfirmation};
-use super::principals::{Eviction, Listing, PendingLogin};
+use super::principals::{PendingEviction, PendingLogin, SessionListEntryId};
 use super::receipt::AwaitedRegions;
 
 /// The result of one non-blocking attempt at a request: a value, a failure, or what the request must wait
 /// for. The last two are both errors, so that `?` propagates either.
-pub type Attempt<T, W = Wait> = Result<T, AttemptError<W>>;
+pub type Attempt<T, W = WaitReason> = Result<T, AttemptError<W>>;
 
 /// The reason why an attempt produced no value: the request either failed or must wait.
-pub enum AttemptError<W = Wait> {
+pub enum AttemptError<W = WaitReason> {
     /// The request failed with this error.
     Failed(Failure),
     /// The request cannot continue until the contained wait has completed.
-    Wait(W),
+    MustWait(W),
 }
 
 /// What a request must wait for before its next attempt.
 /// [`Coordinator::resume_request`](super::Coordinator::resume_request) does the waiting.
-pub enum Wait {
+pub enum WaitReason {
     /// Waits for the request to be admitted, which gives it an in-flight slot and a deadline. A write that
     /// waits after it commits must be admitted first, so that an overload error always means that nothing was
     /// changed.
     Admission,
     /// Waits for a session's record to load from disk.
-    Record(Key),
+    SessionRecordLoad(Key),
     /// Waits for a policy or principal record to load from disk or from another replica.
-    DirectoryRecord(Key),
+    GlobalRecordLoad(Key),
     /// Waits until this replica has the writes that a causal token covers.
-    CausalToken(Target, Bytes),
+    CausalTokenWrites(SessionTarget, Bytes),
     /// Waits for the session's state from as many other replicas as the read's consistency level requires.
-    Quorum(Target, Consistency),
+    QuorumRead(SessionTarget, Consistency),
     /// Waits while the other replicas are queried for a session that is unknown or expired on this replica.
     /// The `Bytes` are the request's causal token.
-    Lookup(Target, Bytes),
+    ReplicaLookup(SessionTarget, Bytes),
     /// Waits for other replicas to supply a session record that this replica has received only in part.
-    RecordCompletion(Target),
+    PartialRecordFetch(SessionTarget),
     /// Waits for the write that records that a client used a session ID that a rotation has replaced. The
     /// request then fails with the given error.
-    ReplayRecording(Target, Box<Failure>),
+    ReplacedIdUseWrite(SessionTarget, Box<Failure>),
     /// Waits for the write that permanently evicts the sessions above a principal's session limit.
-    Eviction(Box<Eviction>),
+    SessionEviction(Box<PendingEviction>),
     /// Waits for the write that adds a login to its principal's session list.
-    Login(Box<PendingLogin>),
+    SessionListAddition(Box<PendingLogin>),
     /// Waits for the write that keeps a long-lived session in its principal's session list. A principal has
     /// one record per 100-day period, and the entry is copied into the current one.
-    ListingRenewal(Box<Listing>),
+    SessionListRenewal(Box<SessionListEntryId>),
     /// Waits for the write that removes a session from its principal's session list.
-    ListingRemoval(Box<Listing>),
+    SessionListRemoval(Box<SessionListEntryId>),
     /// Waits for a commit that the engine cannot complete on the fast path, because the log is full, the
     /// record is on disk, or the command is rejected.
-    Commit(Box<PendingCommit>),
+    SlowPathCommit(Box<PendingCommit>),
     /// Waits for the fsync of the log block with this number.
-    Sync(u64),
+    LogBlockSync(u64),
     /// Waits for other replicas to confirm a write.
-    Confirmations(Box<PendingConfirmation>),
+    ReplicaConfirmations(Box<PendingConfirmation>),
     /// Waits until the requested regions have applied a revocation.
-    Receipt(Partition, VersionVector, AwaitedRegions),
+    RevocationReceipt(Partition, VersionVector, AwaitedRegions),
 }
 
 impl<W> AttemptError<W> {
@@ -71,7 +71,7 @@ impl<W> AttemptError<W> {
     pub(crate) fn map_wait<V>(self, convert: impl FnOnce(W) -> V) -> AttemptError<V> {
         match self {
             Self::Failed(failure) => AttemptError::Failed(failure),
-            Self::Wait(wait) => AttemptError::Wait(convert(wait)),
+            Self::MustWait(wait) => AttemptError::MustWait(convert(wait)),
         }
     }
 }

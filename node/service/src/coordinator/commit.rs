@@ -12,15 +12,18 @@ use sojourn_replication::Consistency;
 use sojourn_storage::engine::{Committed, Durability, EngineError, ExecuteOptions};
 
 use super::validation::check_idempotency_key;
-use super::{Attempt, AttemptError, Coordinator, Deadline, Denial, Progress, Target, Wait, WriteOptions};
+use super::{
+    Attempt, AttemptError, Coordinator, Deadline, DenialReason, RequestProgress, SessionTarget, WaitReason,
+    WriteOptions,
+};
 
 /// A write's options after the policy has been applied, together with internal settings for the engine.
 #[derive(Clone, Default)]
 pub struct ResolvedWriteOptions {
     /// The client's options, with the policy's defaults filled in.
-    pub(crate) options: WriteOptions,
+    pub(crate) client_options: WriteOptions,
     /// The limits on the session's content, or `None` to use the node's configuration.
-    pub limits: Option<Arc<SessionLimits>>,
+    pub session_limits: Option<Arc<SessionLimits>>,
     /// Whether the response includes a revocation receipt. If so, other replicas are asked to confirm the
     /// write at any consistency level.
     pub(crate) needs_receipt: bool,
@@ -31,14 +34,14 @@ pub struct ResolvedWriteOptions {
 
 impl ResolvedWriteOptions {
     /// Converts these options into the engine's options for a write to `target`.
-    pub(super) fn execute_options(&self, target: Target) -> ExecuteOptions {
-        let WriteOptions { consistency, durability, idempotency_key, .. } = &self.options;
+    pub(super) fn to_execute_options(&self, target: SessionTarget) -> ExecuteOptions {
+        let WriteOptions { consistency, durability, idempotency_key, .. } = &self.client_options;
         ExecuteOptions {
             durability: durability.unwrap_or_default(),
             idempotency_key: Some(idempotency_key.clone()).filter(|key| !key.is_empty()),
             ack: self.needs_receipt || consistency.unwrap_or_default() != Consistency::LocalOne,
             shown: target.shown,
-            limits: self.limits.clone(),
+            limits: self.session_limits.clone(),
             trace: traces::current_traceparent(),
             is_new_key: self.is_new_key,
         }
@@ -48,7 +51,7 @@ impl ResolvedWriteOptions {
 /// A command that the engine could not commit without waiting, with everything needed to commit it on the
 /// slow path.
 pub struct PendingCommit {
-    target: Target,
+    target: SessionTarget,
     command: Command,
     options: ExecuteOptions,
     causal_token: Bytes,
@@ -56,70 +59,73 @@ pub struct PendingCommit {
 
 /// A committed write that is waiting for confirmations from other replicas.
 pub struct PendingConfirmation {
-    pub(super) target: Target,
-    pub(super) committed: Committed,
-    pub(super) level: Consistency,
+    pub(super) target: SessionTarget,
+    pub(super) committed_write: Committed,
+    pub(super) consistency: Consistency,
 }
 
 impl Coordinator {
     /// Commits a command without checking that the session is valid, and waits for the required durability
     /// and consistency. Used for principal records, policy records and imports.
-    pub async fn write_unchecked(
+    pub async fn write_without_validity_check(
         &self,
-        target: Target,
+        target: SessionTarget,
         command: Command,
         resolved_options: ResolvedWriteOptions,
         deadline: Deadline,
     ) -> Result<Committed, Failure> {
-        let attempt = |progress: &mut Progress| {
-            self.commit(target, &command, &resolved_options, progress)?;
+        let attempt = |progress: &mut RequestProgress| {
+            self.try_commit_command(target, &command, &resolved_options, progress)?;
             Self::require_acknowledgment(target, &resolved_options, progress).cloned()
         };
-        self.drive(Wait::Admission, deadline, attempt).await
+        self.drive_to_completion(WaitReason::Admission, deadline, attempt).await
     }
 
     /// Applies a command on this replica, unless an earlier attempt of the request has already done so. The
     /// result is stored in `progress`, from which [`Self::require_acknowledgment`] returns it.
-    pub(super) fn commit(
+    pub(super) fn try_commit_command(
         &self,
-        target: Target,
+        target: SessionTarget,
         command: &Command,
         resolved_options: &ResolvedWriteOptions,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
     ) -> Attempt<()> {
-        if progress.commit.is_finished() {
+        if progress.commit_result.is_finished() {
             return Ok(());
         }
-        check_idempotency_key(&resolved_options.options.idempotency_key)?;
-        Self::require_causal_token(&resolved_options.options.causal_token, target, progress)?;
-        let options = resolved_options.execute_options(target);
+        check_idempotency_key(&resolved_options.client_options.idempotency_key)?;
+        Self::require_causal_token_writes(&resolved_options.client_options.causal_token, target, progress)?;
+        let options = resolved_options.to_execute_options(target);
         let Some((committed, block)) = self.engine.try_execute(target.key, command, &options) else {
             progress.require_admission()?;
-            let causal_token = resolved_options.options.causal_token.clone();
+            let causal_token = resolved_options.client_options.causal_token.clone();
             let commit = PendingCommit { target, command: command.clone(), options, causal_token };
-            return Err(AttemptError::Wait(Wait::Commit(Box::new(commit))));
+            return Err(AttemptError::MustWait(WaitReason::SlowPathCommit(Box::new(commit))));
         };
         self.counters.add_write();
-        progress.unsynced_block = block.filter(|_| options.durability == Durability::Synced);
-        progress.commit.finish(Ok(committed));
+        progress.unsynced_log_block = block.filter(|_| options.durability == Durability::Synced);
+        progress.commit_result.set_result(Ok(committed));
         Ok(())
     }
 
     /// Returns the write that [`Self::try_commit_command`] committed, once it has reached the required
     /// durability and consistency level. Until then, returns what to wait for.
     pub(super) fn require_acknowledgment<'p>(
-        target: Target,
+        target: SessionTarget,
         resolved_options: &ResolvedWriteOptions,
-        progress: &'p Progress,
+        progress: &'p RequestProgress,
     ) -> Attempt<&'p Committed> {
-        let committed = progress.commit.get_or_wait(|| Wait::Admission)?;
-        if let Some(block) = progress.unsynced_block {
-            progress.sync.get_or_wait(|| Wait::Sync(block))?;
+        let committed = progress.commit_result.get_or_wait(|| WaitReason::Admission)?;
+        if let Some(block) = progress.unsynced_log_block {
+            progress.log_sync_result.get_or_wait(|| WaitReason::LogBlockSync(block))?;
         }
-        let level = resolved_options.options.consistency.unwrap_or_default();
-        if level != Consistency::LocalOne {
-            let confirmation = || PendingConfirmation { target, committed: committed.clone(), level };
-            progress.confirmations.get_or_wait(|| Wait::Confirmations(Box::new(confirmation())))?;
+        let consistency = resolved_options.client_options.consistency.unwrap_or_default();
+        if consistency != Consistency::LocalOne {
+            let confirmation =
+                || PendingConfirmation { target, committed_write: committed.clone(), consistency };
+            progress
+                .confirmation_result
+                .get_or_wait(|| WaitReason::ReplicaConfirmations(Box::new(confirmation())))?;
         }
         Ok(committed)
     }
@@ -127,7 +133,7 @@ impl Coordinator {
     /// Commits a command on the slow path, which waits for log space, disk reads and the fsync. If the
     /// session is missing, expired or only partly replicated here, queries the other replicas and retries
     /// once.
-    pub(super) async fn wait_for_commit(
+    pub(super) async fn commit_on_slow_path(
         &self,
         commit: PendingCommit,
         deadline: Deadline,
@@ -141,7 +147,7 @@ impl Coordinator {
                 self.engine.execute(target.key, command, &options).await
             }
             Err(EngineError::Refused(StepError::NotFound | StepError::Expired)) if is_session_record => {
-                self.look_up_on_replicas(target, &causal_token, deadline).await?;
+                self.look_up_session_on_replicas(target, &causal_token, deadline).await?;
                 self.engine.execute(target.key, command, &options).await
             }
             outcome => outcome,
@@ -154,13 +160,13 @@ impl Coordinator {
 
     /// Converts the engine's rejection of a write into the error for the client. If the write used a session
     /// ID that a rotation has replaced, records that use in the session.
-    pub(super) async fn handle_rejected_write(&self, target: Target, error: EngineError) -> Failure {
+    pub(super) async fn handle_rejected_write(&self, target: SessionTarget, error: EngineError) -> Failure {
         match error {
             // The engine reports only that the session was revoked. The time and the reason are in the
             // record.
             EngineError::Refused(StepError::Revoked) => self.revoked_or_rotated_error(target).await,
             EngineError::Refused(StepError::Rotated) => {
-                self.record_replay(target).await;
+                self.record_replaced_id_use(target).await;
                 self.revoked_or_rotated_error(target).await
             }
             error => error.into(),
@@ -168,12 +174,14 @@ impl Coordinator {
     }
 
     /// Builds the error for a revoked session or a replaced session ID, with the details from the record.
-    async fn revoked_or_rotated_error(&self, target: Target) -> Failure {
+    async fn revoked_or_rotated_error(&self, target: SessionTarget) -> Failure {
         let Ok(Some(record)) = self.engine.read(target.key).await else { return StepError::Revoked.into() };
         let now_ms = self.env.clock.wall_ms();
         match SessionView::open(&record.state, &self.decode_limits) {
-            Ok(view) if view.revocation().is_some() => Denial::revoked(&view).to_failure(now_ms),
-            Ok(view) => Denial::replaced(view.rotations()).to_failure(now_ms),
+            Ok(view) if view.revocation().is_some() => {
+                DenialReason::for_revoked_session(&view).to_failure(now_ms)
+            }
+            Ok(view) => DenialReason::for_replaced_id(view.rotations()).to_failure(now_ms),
             Err(error) => error.into(),
         }
     }

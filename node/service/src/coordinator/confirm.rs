@@ -10,31 +10,31 @@ use sojourn_model::session::epoch::covers;
 use sojourn_replication::{Consistency, PeerRecord};
 use sojourn_storage::engine::Committed;
 
-use super::{CausalToken, Coordinator, Deadline, Target};
+use super::{CausalToken, Coordinator, Deadline, SessionTarget};
 
 /// The number of replicas in each region.
-type ReplicaCounts = BTreeMap<String, usize>;
+type ReplicaCountsByRegion = BTreeMap<String, usize>;
 
 /// The interval between polls that check whether other replicas have received a write.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Coordinator {
     /// Waits until as many replicas have confirmed a write as its consistency level requires.
     pub(super) async fn wait_for_confirmations(
         &self,
-        target: Target,
+        target: SessionTarget,
         committed: &Committed,
         level: Consistency,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let wait = deadline.wait_budget(&*self.env.clock);
+        let wait = deadline.remaining_wait_time(&*self.env.clock);
         // Without a dot, this request wrote nothing, so there are no acknowledgments to wait for.
         let Some(dot) = committed.dot else {
             return self.poll_until_replicated(target, committed, level, wait).await;
         };
-        let acks = |wait| self.replicas.wait_acks(target.partition, dot, level, wait);
+        let acks = |wait| self.replica_client.wait_acks(target.partition, dot, level, wait);
         // On shutdown, stop waiting and report the confirmations that have arrived so far.
-        let outcome = match self.shutdown.run_until_cancelled(acks(wait)).await {
+        let outcome = match self.shutdown_token.run_until_cancelled(acks(wait)).await {
             Some(outcome) => outcome,
             None => acks(Duration::ZERO).await,
         };
@@ -47,7 +47,7 @@ impl Coordinator {
     /// because an earlier request had already made the change.
     async fn poll_until_replicated(
         &self,
-        target: Target,
+        target: SessionTarget,
         committed: &Committed,
         level: Consistency,
         wait: Duration,
@@ -58,7 +58,7 @@ impl Coordinator {
         let mut missing = BTreeMap::new();
         let poll = async {
             loop {
-                match self.replicas.fetch(target.key, level, wait).await {
+                match self.replica_client.fetch(target.key, level, wait).await {
                     Ok(fetched) if all_replicated(&fetched) => return true,
                     Ok(fetched) => (reached, missing) = self.count_up_to_date_replicas(&fetched, committed),
                     Err(shortfall) => {
@@ -66,7 +66,7 @@ impl Coordinator {
                         return false;
                     }
                 }
-                tokio::time::sleep(POLL_INTERVAL).await;
+                tokio::time::sleep(REPLICA_POLL_INTERVAL).await;
             }
         };
         let is_confirmed = tokio::time::timeout(wait, poll).await.unwrap_or(false);
@@ -80,10 +80,10 @@ impl Coordinator {
         &self,
         fetched: &[PeerRecord],
         committed: &Committed,
-    ) -> (ReplicaCounts, ReplicaCounts) {
+    ) -> (ReplicaCountsByRegion, ReplicaCountsByRegion) {
         let membership = self.router.membership();
-        let mut up_to_date = ReplicaCounts::new();
-        let mut behind = ReplicaCounts::new();
+        let mut up_to_date = ReplicaCountsByRegion::new();
+        let mut behind = ReplicaCountsByRegion::new();
         up_to_date.insert(self.router.region().to_owned(), 1);
         for fetched in fetched {
             let Some(node) = membership.nodes.get(&fetched.replica) else { continue };
@@ -97,15 +97,15 @@ impl Coordinator {
     /// level requires.
     fn partial_success_error(
         &self,
-        target: Target,
+        target: SessionTarget,
         committed: &Committed,
         level: Consistency,
-        reached: &ReplicaCounts,
-        missing: &ReplicaCounts,
+        reached: &ReplicaCountsByRegion,
+        missing: &ReplicaCountsByRegion,
     ) -> Failure {
         let token = CausalToken::encode(target.partition, &committed.vector);
         let only_region = (level == Consistency::LocalQuorum).then(|| self.router.region());
-        consistency_not_reached(reached, missing, only_region)
+        consistency_not_reached_error(reached, missing, only_region)
             .with("replica_id", self.router.local_replica().0)
             .with("causal_token", URL_SAFE_NO_PAD.encode(token))
     }
@@ -120,9 +120,9 @@ fn has_committed_state(fetched: &PeerRecord, committed: &Committed) -> bool {
 
 /// Builds the error that lists which regions have enough confirmations and which are still pending.
 /// `only_region` is set if the consistency level involves only one region.
-fn consistency_not_reached(
-    reached: &ReplicaCounts,
-    missing: &ReplicaCounts,
+fn consistency_not_reached_error(
+    reached: &ReplicaCountsByRegion,
+    missing: &ReplicaCountsByRegion,
     only_region: Option<&str>,
 ) -> Failure {
     let is_required = |region: &&String| only_region.is_none_or(|only_region| only_region == region.as_str());
@@ -160,16 +160,19 @@ mod tests {
         let counts = |counts: &[(&str, usize)]| counts.iter().map(|(name, n)| ((*name).into(), *n)).collect();
         let reached = counts(&[("eu", 2), ("us", 0)]);
         let missing = counts(&[("us", 2)]);
-        let error = consistency_not_reached(&reached, &missing, None).into_error();
+        let error = consistency_not_reached_error(&reached, &missing, None).into_error();
         assert_eq!(error.reason, "CONSISTENCY_NOT_REACHED");
         let facts = ["applied", "reached", "missing"].map(|fact| error.metadata[fact].as_str());
         assert_eq!(facts, ["true", "eu=2,us=0", "us=2"]);
         let regions = ["applied_regions", "pending_regions"].map(|fact| error.metadata[fact].as_str());
         assert_eq!(regions, ["eu", "us"]);
         assert!(error.message.starts_with("applied in eu; pending in us"), "{}", error.message);
-        let local_quorum =
-            consistency_not_reached(&counts(&[("eu", 1), ("us", 3)]), &counts(&[("eu", 1)]), Some("eu"))
-                .into_error();
+        let local_quorum = consistency_not_reached_error(
+            &counts(&[("eu", 1), ("us", 3)]),
+            &counts(&[("eu", 1)]),
+            Some("eu"),
+        )
+        .into_error();
         assert!(
             local_quorum.message.starts_with("applied at this replica; pending in eu"),
             "{}",

@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 
 use sojourn_model::command::{Command, Create};
-use sojourn_model::session::retention::OPEN_ENDED_MS;
+use sojourn_model::session::retention::OPEN_ENDED_TIMEOUT_MS;
 
-use super::principals::check_device;
-use super::write::{PriorState, WritePlan, get_or_create_plan};
+use super::principals::check_device_name;
+use super::write::{StateBeforeWrite, WritePlan, get_or_create_plan};
 use super::{
-    Attempt, Coordinator, Progress, RequestContext, ResolvedWriteOptions, SessionChanges, WriteOptions,
-    WriteResult,
+    Attempt, Coordinator, RequestContext, RequestProgress, ResolvedWriteOptions, SessionChanges,
+    WriteOptions, WriteResult,
 };
 
 /// A request to create a session.
@@ -33,28 +33,28 @@ pub struct CreateSession {
 }
 
 impl Coordinator {
-    pub(super) fn create<'a>(
+    pub(super) fn try_create_session<'a>(
         &self,
         context: RequestContext<'a>,
         request: &'a CreateSession,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
     ) -> Attempt<WriteResult> {
         progress.require_admission()?;
-        let plan = get_or_create_plan(plan, || self.plan_create(context, request, progress))?;
+        let plan = get_or_create_plan(plan, || self.plan_session_creation(context, request, progress))?;
         let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
         self.build_write_result(context, committed, true, progress)
     }
 
-    fn plan_create<'a>(
+    fn plan_session_creation<'a>(
         &self,
         context: RequestContext<'_>,
         request: &'a CreateSession,
-        progress: &Progress,
+        progress: &RequestProgress,
     ) -> Attempt<WritePlan<'a>> {
-        let policy = &self.directory.policy(context.namespace, &progress.loaded_records)?.policy;
-        let options = request.options.clone().with_policy_defaults(policy);
-        let mut limits = policy.effective_limits(&self.limits);
+        let policy = &self.global_records.try_get_policy(context.namespace, &progress.loaded_records)?.policy;
+        let client_options = request.options.clone().with_policy_defaults(policy);
+        let mut limits = policy.effective_limits(&self.session_limits);
         let mut create = Create {
             namespace: context.namespace.into(),
             idle_timeout_ms: timeout_or_default(request.idle_timeout_ms, limits.idle_timeout_ms_default),
@@ -69,21 +69,22 @@ impl Coordinator {
             create.absolute_timeout_ms = limits.nearest_absolute_timeout_ms(create.absolute_timeout_ms);
         }
         if request.open_ended && policy.absolute_timeout_ms.is_none() && limits.allows_open_ended_sessions() {
-            (create.absolute_timeout_ms, limits.absolute_timeout_ms_max) = (OPEN_ENDED_MS, OPEN_ENDED_MS);
+            (create.absolute_timeout_ms, limits.absolute_timeout_ms_max) =
+                (OPEN_ENDED_TIMEOUT_MS, OPEN_ENDED_TIMEOUT_MS);
         }
         let absolute_deadline_ms = self.engine.trusted_wall_ms()?.saturating_add(create.absolute_timeout_ms);
-        check_device(&request.changes.device)?;
+        check_device_name(&request.changes.device)?;
         Ok(WritePlan {
             target: context.target,
             command: Cow::Owned(Command::Create(create)),
             resolved_options: ResolvedWriteOptions {
-                options,
-                limits: Some(limits.into()),
+                client_options,
+                session_limits: Some(limits.into()),
                 needs_receipt: false,
                 is_new_key: request.is_new_id,
             },
-            device: &request.changes.device,
-            prior_state: PriorState { principal: None, absolute_deadline_ms },
+            device_name: &request.changes.device,
+            state_before_write: StateBeforeWrite { principal: None, absolute_deadline_ms },
         })
     }
 }

@@ -38,7 +38,7 @@ impl Deadline {
     /// Returns how long the request may still wait: the time until the deadline, minus a margin for
     /// delivering the response.
     #[must_use]
-    pub fn wait_budget(self, clock: &dyn Clock) -> Duration {
+    pub fn remaining_wait_time(self, clock: &dyn Clock) -> Duration {
         self.remaining(clock).saturating_sub(self.response_margin)
     }
 }
@@ -50,10 +50,10 @@ impl Deadline {
         self.remaining(clock)
     }
 
-    #[deprecated(note = "renamed to `wait_budget`")]
+    #[deprecated(note = "renamed to `remaining_wait_time`")]
     #[doc(hidden)]
     pub fn left_to_wait(self, clock: &dyn Clock) -> Duration {
-        self.wait_budget(clock)
+        self.remaining_wait_time(clock)
     }
 }
 
@@ -70,11 +70,11 @@ mod tests {
         let deadline = Deadline::after(Some(Duration::from_secs(1 << 30)), &config, &clock);
         assert!(deadline.remaining(&clock) <= Duration::from_millis(config.call_timeout_max_ms));
         let deadline = Deadline::after(Some(Duration::from_millis(100)), &config, &clock);
-        assert!(deadline.wait_budget(&clock) <= Duration::from_millis(90));
+        assert!(deadline.remaining_wait_time(&clock) <= Duration::from_millis(90));
         let deadline = Deadline::after(Some(Duration::from_secs(5)), &config, &clock);
-        let left = deadline.wait_budget(&clock);
+        let left = deadline.remaining_wait_time(&clock);
         assert!((Duration::from_secs(4)..=Duration::from_millis(4_900)).contains(&left), "{left:?}");
         let deadline = Deadline::after(Some(Duration::ZERO), &config, &clock);
-        assert_eq!(deadline.wait_budget(&clock), Duration::ZERO);
+        assert_eq!(deadline.remaining_wait_time(&clock), Duration::ZERO);
     }
 }

@@ -4,46 +4,51 @@
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 
-use super::{Attempt, AttemptError, Denial, Progress, Target, Wait};
+use super::{Attempt, AttemptError, DenialReason, RequestProgress, SessionTarget, WaitReason};
 
 /// Decides how a request continues after its session was found invalid: with a wait, such as a query to other
 /// replicas, or with the final error.
 #[derive(Clone, Copy)]
 pub(super) struct DenialHandler<'a> {
-    pub(super) target: Target,
+    pub(super) target: SessionTarget,
     pub(super) causal_token: &'a Bytes,
-    pub(super) progress: &'a Progress,
+    pub(super) progress: &'a RequestProgress,
 }
 
 impl DenialHandler<'_> {
     /// Fails with the error that an earlier attempt saved after it recorded an eviction or the use of a
     /// replaced session ID. Succeeds if there is no such error.
     pub(super) fn check_earlier_denial(self) -> Attempt<()> {
-        self.progress.denial.clone().map_or(Ok(()), |denial| Err(denial.into()))
+        self.progress.final_denial_error.clone().map_or(Ok(()), |denial| Err(denial.into()))
     }
 
     /// Returns what the request must wait for before `denial` is final, or the client's error if the denial
     /// is already final.
-    pub(super) fn deny(self, denial: Denial, now_ms: u64) -> AttemptError {
+    pub(super) fn handle_denial(self, denial: DenialReason, now_ms: u64) -> AttemptError {
         match denial {
-            Denial::Expired | Denial::UnknownId => self.not_found(),
-            Denial::Partial => self.handle_partial_record(),
-            Denial::ReplacedId { .. } => {
-                AttemptError::Wait(Wait::ReplayRecording(self.target, denial.to_failure(now_ms).into()))
+            DenialReason::Expired | DenialReason::UnknownSessionId => self.handle_not_found(),
+            DenialReason::PartiallyReplicated => self.handle_partial_record(),
+            DenialReason::ReplacedId { .. } => AttemptError::MustWait(WaitReason::ReplacedIdUseWrite(
+                self.target,
+                denial.to_failure(now_ms).into(),
+            )),
+            DenialReason::OverSessionLimit(eviction) => {
+                AttemptError::MustWait(WaitReason::SessionEviction(eviction))
             }
-            Denial::Evicted(eviction) => AttemptError::Wait(Wait::Eviction(eviction)),
-            Denial::Revoked(_) | Denial::NamespaceRevoked | Denial::RevokedByPrincipal(_) => {
-                denial.to_failure(now_ms).into()
-            }
+            DenialReason::Revoked(_)
+            | DenialReason::NamespaceRevoked
+            | DenialReason::RevokedViaPrincipalRecord(_) => denial.to_failure(now_ms).into(),
         }
     }
 
     /// Handles a session that is unknown or expired on this replica. First waits for a query to the other
     /// replicas, which may have writes that have not arrived here yet. After that query, returns the final
     /// error.
-    pub(super) fn not_found(self) -> AttemptError {
-        let lookup =
-            self.progress.lookup.get_or_wait(|| Wait::Lookup(self.target, self.causal_token.clone()));
+    pub(super) fn handle_not_found(self) -> AttemptError {
+        let lookup = self
+            .progress
+            .replica_lookup_result
+            .get_or_wait(|| WaitReason::ReplicaLookup(self.target, self.causal_token.clone()));
         lookup.err().unwrap_or_else(|| Failure::not_found().into())
     }
 
@@ -61,7 +66,10 @@ impl DenialHandler<'_> {
     /// Handles a record that this replica has only in part. First waits for a fetch from the other replicas.
     /// After that fetch, returns the final error.
     fn handle_partial_record(self) -> AttemptError {
-        let fetched = self.progress.record_completion.get_or_wait(|| Wait::RecordCompletion(self.target));
+        let fetched = self
+            .progress
+            .partial_record_fetch_result
+            .get_or_wait(|| WaitReason::PartialRecordFetch(self.target));
         fetched.err().unwrap_or_else(|| Failure::incomplete().into())
     }
 }

@@ -5,37 +5,37 @@ use sojourn_base::status::Failure;
 use sojourn_base::telemetry::traces;
 use tracing::Instrument;
 
-use super::{Attempt, AttemptError, Coordinator, Deadline, Progress, Wait};
+use super::{Attempt, AttemptError, Coordinator, Deadline, RequestProgress, WaitReason};
 
 impl Coordinator {
     /// Performs `wait`, and then calls `attempt` and performs each wait that it returns, until it returns a
     /// result. The loop terminates because each wait stores its result in the [`RequestProgress`], so the
     /// next attempt gets further.
-    pub(super) async fn drive<T>(
+    pub(super) async fn drive_to_completion<T>(
         &self,
-        mut wait: Wait,
+        mut wait: WaitReason,
         deadline: Deadline,
-        mut attempt: impl FnMut(&mut Progress) -> Attempt<T>,
+        mut attempt: impl FnMut(&mut RequestProgress) -> Attempt<T>,
     ) -> Result<T, Failure> {
-        let mut progress = Progress { is_admitted: true, ..Progress::default() };
+        let mut progress = RequestProgress { is_admitted: true, ..RequestProgress::default() };
         loop {
             match wait {
-                Wait::Admission => {}
+                WaitReason::Admission => {}
                 // Cold reads and synced writes are frequent, so they avoid the large future of the other waits.
-                Wait::Record(key) => {
+                WaitReason::SessionRecordLoad(key) => {
                     let read = self.engine.read(key).await;
                     progress.loaded_records.add(key, read.map_err(Failure::from));
                 }
-                Wait::Sync(block) => {
+                WaitReason::LogBlockSync(block) => {
                     let synced = self.engine.wait_for_block_sync(block).await;
-                    progress.sync.finish(synced.map_err(Failure::from));
+                    progress.log_sync_result.set_result(synced.map_err(Failure::from));
                 }
                 wait => self.perform_wait(wait, &mut progress, deadline).await,
             }
             wait = match attempt(&mut progress) {
                 Ok(value) => return Ok(value),
                 Err(AttemptError::Failed(failure)) => return Err(failure),
-                Err(AttemptError::Wait(wait)) => wait,
+                Err(AttemptError::MustWait(wait)) => wait,
             };
         }
     }
@@ -44,16 +44,16 @@ impl Coordinator {
     /// are mostly record loads, use the default request deadline.
     pub(super) async fn drive_with_default_deadline<T>(
         &self,
-        attempt: impl Fn(&Progress) -> Attempt<T>,
+        attempt: impl Fn(&RequestProgress) -> Attempt<T>,
     ) -> Result<T, Failure> {
-        let first_attempt = attempt(&Progress::default());
+        let first_attempt = attempt(&RequestProgress::default());
         let wait = match first_attempt {
             Ok(value) => return Ok(value),
             Err(AttemptError::Failed(failure)) => return Err(failure),
-            Err(AttemptError::Wait(wait)) => wait,
+            Err(AttemptError::MustWait(wait)) => wait,
         };
         let deadline = Deadline::after(None, &self.config, &*self.env.clock);
-        Box::pin(self.drive(wait, deadline, |progress| attempt(progress))).await
+        Box::pin(self.drive_to_completion(wait, deadline, |progress| attempt(progress))).await
     }
 
     /// Performs a wait that `drive_to_completion` does not handle inline, and stores its result in
@@ -61,61 +61,81 @@ impl Coordinator {
     /// `drive_to_completion` recursively.
     fn perform_wait<'a>(
         &'a self,
-        wait: Wait,
-        progress: &'a mut Progress,
+        wait: WaitReason,
+        progress: &'a mut RequestProgress,
         deadline: Deadline,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             match wait {
                 // `drive_to_completion` handles these waits itself.
-                Wait::Admission | Wait::Record(_) | Wait::Sync(_) => {}
-                Wait::DirectoryRecord(key) => {
-                    progress.loaded_records.add(key, self.directory.load(key).await)
+                WaitReason::Admission | WaitReason::SessionRecordLoad(_) | WaitReason::LogBlockSync(_) => {}
+                WaitReason::GlobalRecordLoad(key) => {
+                    progress.loaded_records.add(key, self.global_records.load_record(key).await)
                 }
-                Wait::CausalToken(target, token) => {
-                    progress.causal_token_wait.finish(self.wait_for_token(&token, target, deadline).await);
+                WaitReason::CausalTokenWrites(target, token) => {
+                    progress
+                        .causal_token_wait_result
+                        .set_result(self.wait_for_causal_token_writes(&token, target, deadline).await);
                     // The request's copies of records may predate the writes that just arrived. The same
                     // applies to the waits below.
                     progress.loaded_records.clear();
                 }
-                Wait::Quorum(target, level) => {
-                    progress.quorum_read.finish(self.merge_from_replicas(target, level, deadline).await);
+                WaitReason::QuorumRead(target, level) => {
+                    progress
+                        .quorum_read_result
+                        .set_result(self.merge_state_from_replicas(target, level, deadline).await);
                     progress.loaded_records.clear();
                 }
-                Wait::Lookup(target, token) => {
-                    progress.lookup.finish(self.look_up_on_replicas(target, &token, deadline).await);
+                WaitReason::ReplicaLookup(target, token) => {
+                    progress
+                        .replica_lookup_result
+                        .set_result(self.look_up_session_on_replicas(target, &token, deadline).await);
                     progress.loaded_records.clear();
                     // The lookup may have merged a partial record.
-                    progress.record_completion = Default::default();
+                    progress.partial_record_fetch_result = Default::default();
                 }
-                Wait::RecordCompletion(target) => {
+                WaitReason::PartialRecordFetch(target) => {
                     self.complete_partial_record(target, deadline).await;
-                    progress.record_completion.finish(Ok(()));
+                    progress.partial_record_fetch_result.set_result(Ok(()));
                     progress.loaded_records.clear();
                 }
-                Wait::ReplayRecording(target, denial) => {
-                    self.record_replay(target).await;
-                    progress.denial = Some(*denial);
+                WaitReason::ReplacedIdUseWrite(target, denial) => {
+                    self.record_replaced_id_use(target).await;
+                    progress.final_denial_error = Some(*denial);
                 }
-                Wait::Eviction(eviction) => progress.denial = Some(self.evict(*eviction).await),
-                Wait::Login(login) => progress.login.finish(self.begin_login(&login, deadline).await),
-                Wait::ListingRenewal(listing) => {
-                    progress.listing_renewal.finish(self.renew_listing(&listing, deadline).await);
+                WaitReason::SessionEviction(eviction) => {
+                    progress.final_denial_error = Some(self.evict_excess_sessions(*eviction).await)
                 }
-                Wait::ListingRemoval(listing) => {
-                    self.remove_from_session_list(&listing, deadline).await;
-                    progress.listing_removal.finish(Ok(()));
-                }
-                Wait::Commit(commit) => progress.commit.finish(self.wait_for_commit(*commit, deadline).await),
-                Wait::Confirmations(write) => {
-                    let confirmed =
-                        self.wait_for_confirmations(write.target, &write.committed, write.level, deadline);
-                    progress.confirmations.finish(confirmed.instrument(traces::child_span("confirm")).await);
-                }
-                Wait::Receipt(partition, vector, awaited) => {
+                WaitReason::SessionListAddition(login) => progress
+                    .list_addition_result
+                    .set_result(self.add_login_to_session_list(&login, deadline).await),
+                WaitReason::SessionListRenewal(listing) => {
                     progress
-                        .receipt
-                        .finish(Ok(self.wait_for_receipt(partition, &vector, &awaited, deadline).await));
+                        .list_renewal_result
+                        .set_result(self.renew_session_list_entry(&listing, deadline).await);
+                }
+                WaitReason::SessionListRemoval(listing) => {
+                    self.remove_from_session_list(&listing, deadline).await;
+                    progress.list_removal_result.set_result(Ok(()));
+                }
+                WaitReason::SlowPathCommit(commit) => {
+                    progress.commit_result.set_result(self.commit_on_slow_path(*commit, deadline).await)
+                }
+                WaitReason::ReplicaConfirmations(write) => {
+                    let confirmed = self.wait_for_confirmations(
+                        write.target,
+                        &write.committed_write,
+                        write.consistency,
+                        deadline,
+                    );
+                    progress
+                        .confirmation_result
+                        .set_result(confirmed.instrument(traces::child_span("confirm")).await);
+                }
+                WaitReason::RevocationReceipt(partition, vector, awaited) => {
+                    progress
+                        .receipt_result
+                        .set_result(Ok(self.wait_for_receipt(partition, &vector, &awaited, deadline).await));
                 }
             }
         })

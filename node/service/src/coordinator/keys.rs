@@ -11,12 +11,12 @@ use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
 use super::denial::DenialHandler;
-use super::principals::{EffectivePolicy, Listing};
+use super::principals::{EffectivePolicy, SessionListEntryId};
 use super::progress::LoadedRecords;
 use super::validity::AccessKind;
 use super::{
-    Attempt, AttemptError, Coordinator, Deadline, Denial, Progress, ReadOptions, ResolvedWriteOptions, Wait,
-    WriteOptions,
+    Attempt, AttemptError, Coordinator, Deadline, DenialReason, ReadOptions, RequestProgress,
+    ResolvedWriteOptions, WaitReason, WriteOptions,
 };
 
 /// Whether a Redis key exists, according to its record, its principal and its namespace's policy.
@@ -29,9 +29,9 @@ pub enum KeyStatus {
         policy_expires_at_ms: Option<u64>,
     },
     /// This replica has no record for the key.
-    Unknown,
+    NoRecord,
     /// Only part of the key's record has been replicated here.
-    Partial,
+    PartiallyReplicated,
     /// The key's TTL has elapsed, or its database was flushed.
     Expired,
     /// The key's record is a tombstone.
@@ -43,17 +43,17 @@ pub enum KeyStatus {
 
 /// A namespace's policy, as it applies to Redis keys.
 #[derive(Clone)]
-pub struct KeyPolicy(Arc<EffectivePolicy>);
+pub struct RedisKeyPolicy(Arc<EffectivePolicy>);
 
-impl KeyPolicy {
-    pub(crate) fn settings(&self) -> &Policy {
+impl RedisKeyPolicy {
+    pub(crate) fn namespace_policy(&self) -> &Policy {
         &self.0.policy
     }
 
     /// Returns the session limits for the namespace: the node's limits, lowered wherever the policy is
     /// stricter.
-    pub(crate) fn limits(&self) -> &SessionLimits {
-        &self.0.limits
+    pub(crate) fn session_limits(&self) -> &SessionLimits {
+        &self.0.session_limits
     }
 
     pub(crate) fn read_consistency(&self) -> Consistency {
@@ -68,13 +68,13 @@ impl KeyPolicy {
 
 impl Coordinator {
     /// Returns the namespace's policy without waiting, or `None` if it is not in memory.
-    pub(crate) fn try_key_policy(&self, namespace: &str) -> Option<KeyPolicy> {
-        self.directory.policy(namespace, &LoadedRecords::default()).ok().map(KeyPolicy)
+    pub(crate) fn key_policy_if_in_memory(&self, namespace: &str) -> Option<RedisKeyPolicy> {
+        self.global_records.try_get_policy(namespace, &LoadedRecords::default()).ok().map(RedisKeyPolicy)
     }
 
-    pub(crate) async fn key_policy(&self, namespace: &str) -> Result<KeyPolicy, Failure> {
+    pub(crate) async fn load_key_policy(&self, namespace: &str) -> Result<RedisKeyPolicy, Failure> {
         self.drive_with_default_deadline(|progress| {
-            self.directory.policy(namespace, &progress.loaded_records).map(KeyPolicy)
+            self.global_records.try_get_policy(namespace, &progress.loaded_records).map(RedisKeyPolicy)
         })
         .await
     }
@@ -86,10 +86,10 @@ impl Coordinator {
         &self,
         key: Key,
         view: &mut SessionView<'r>,
-        policy: &KeyPolicy,
+        policy: &RedisKeyPolicy,
         now_ms: u64,
     ) -> Attempt<(KeyStatus, &'r str)> {
-        self.key_status(key, view, policy, now_ms, &LoadedRecords::default())
+        self.check_key_status(key, view, policy, now_ms, &LoadedRecords::default())
     }
 
     /// Returns a key's status, loading its principal's records if necessary.
@@ -97,16 +97,16 @@ impl Coordinator {
         &self,
         key: Key,
         record: &Bytes,
-        policy: &KeyPolicy,
+        policy: &RedisKeyPolicy,
         now_ms: u64,
     ) -> Result<KeyStatus, Failure> {
-        let attempt = |progress: &Progress| {
+        let attempt = |progress: &RequestProgress| {
             // The only denial that the driver can record here is an eviction, which logs the key out.
-            if progress.denial.is_some() {
+            if progress.final_denial_error.is_some() {
                 return Ok(KeyStatus::LoggedOut);
             }
             let mut view = SessionView::open(record, &self.decode_limits)?;
-            Ok(self.key_status(key, &mut view, policy, now_ms, &progress.loaded_records)?.0)
+            Ok(self.check_key_status(key, &mut view, policy, now_ms, &progress.loaded_records)?.0)
         };
         self.drive_with_default_deadline(attempt).await
     }
@@ -114,31 +114,36 @@ impl Coordinator {
     /// Checks the validity of the session that stores a Redis key. Returns the key's status and its
     /// principal, which is empty if no one is logged in.
     #[inline(always)]
-    fn key_status<'r>(
+    fn check_key_status<'r>(
         &self,
         key: Key,
         view: &mut SessionView<'r>,
-        policy: &KeyPolicy,
+        policy: &RedisKeyPolicy,
         now_ms: u64,
         loaded: &LoadedRecords,
     ) -> Attempt<(KeyStatus, &'r str)> {
         // A key's name maps to its session's original ID.
-        let purpose = AccessKind::Read(SecretHash::FIRST);
-        let status = match self.check_validity(view, key, purpose, policy.settings(), now_ms, loaded)? {
-            Ok(valid) => {
-                let status = KeyStatus::Live { policy_expires_at_ms: valid.policy_expires_at_ms };
-                return Ok((status, valid.principal().unwrap_or_default()));
-            }
-            Err(Denial::Partial) => KeyStatus::Partial,
-            Err(Denial::Expired | Denial::NamespaceRevoked) => KeyStatus::Expired,
-            Err(Denial::Revoked(_)) => KeyStatus::Deleted,
-            // A gRPC client may have rotated the session ID, so that the key's name no longer gives access to
-            // the session.
-            Err(Denial::ReplacedId { .. } | Denial::UnknownId | Denial::RevokedByPrincipal(_)) => {
-                KeyStatus::LoggedOut
-            }
-            Err(Denial::Evicted(eviction)) => return Err(AttemptError::Wait(Wait::Eviction(eviction))),
-        };
+        let purpose = AccessKind::Read(SecretHash::ORIGINAL_ID);
+        let status =
+            match self.check_validity(view, key, purpose, policy.namespace_policy(), now_ms, loaded)? {
+                Ok(valid) => {
+                    let status = KeyStatus::Live { policy_expires_at_ms: valid.policy_expires_at_ms };
+                    return Ok((status, valid.principal().unwrap_or_default()));
+                }
+                Err(DenialReason::PartiallyReplicated) => KeyStatus::PartiallyReplicated,
+                Err(DenialReason::Expired | DenialReason::NamespaceRevoked) => KeyStatus::Expired,
+                Err(DenialReason::Revoked(_)) => KeyStatus::Deleted,
+                // A gRPC client may have rotated the session ID, so that the key's name no longer gives access to
+                // the session.
+                Err(
+                    DenialReason::ReplacedId { .. }
+                    | DenialReason::UnknownSessionId
+                    | DenialReason::RevokedViaPrincipalRecord(_),
+                ) => KeyStatus::LoggedOut,
+                Err(DenialReason::OverSessionLimit(eviction)) => {
+                    return Err(AttemptError::MustWait(WaitReason::SessionEviction(eviction)));
+                }
+            };
         Ok((status, ""))
     }
 
@@ -146,21 +151,23 @@ impl Coordinator {
     /// partly replicated, first tries to fetch the rest from other replicas.
     pub(crate) async fn load_key_record(&self, key: Key, deadline: Deadline) -> Result<Bytes, Failure> {
         let target = self.target_for_key(key);
-        let attempt = |progress: &mut Progress| {
+        let attempt = |progress: &mut RequestProgress| {
             let denials = DenialHandler { target, causal_token: &Bytes::new(), progress };
             let state = progress
                 .loaded_records
-                .state(&self.engine, key)
+                .try_get_encoded_state(&self.engine, key)
                 .map_err(|error| denials.handle_read_error(error))?;
             let state = state.unwrap_or_default();
             let is_partial =
                 |view: SessionView<'_>| view.liveness(self.env.clock.wall_ms()) == Liveness::Partial;
             if SessionView::open(&state, &self.decode_limits).is_ok_and(is_partial) {
-                progress.record_completion.get_or_wait(|| Wait::RecordCompletion(target))?;
+                progress
+                    .partial_record_fetch_result
+                    .get_or_wait(|| WaitReason::PartialRecordFetch(target))?;
             }
             Ok(state)
         };
-        self.drive(Wait::Admission, deadline, attempt).await
+        self.drive_to_completion(WaitReason::Admission, deadline, attempt).await
     }
 
     /// Merges a key's state from as many other replicas as the policy's read consistency requires. If
@@ -169,47 +176,58 @@ impl Coordinator {
     pub(crate) async fn look_up_key(
         &self,
         key: Key,
-        policy: &KeyPolicy,
+        policy: &RedisKeyPolicy,
         look_up_if_unknown: bool,
         deadline: Deadline,
     ) -> Result<(), Failure> {
         if policy.read_consistency() != Consistency::LocalOne {
-            self.merge_from_replicas(self.target_for_key(key), policy.read_consistency(), deadline).await?;
+            self.merge_state_from_replicas(self.target_for_key(key), policy.read_consistency(), deadline)
+                .await?;
         }
         let is_unknown = || async { matches!(self.engine.read(key).await, Ok(None)) };
         if look_up_if_unknown && is_unknown().await {
-            let wait = deadline.wait_budget(&*self.env.clock) / 2;
-            self.lookups.complete_partial_record((key, SecretHash::FIRST), wait, is_unknown).await;
+            let wait = deadline.remaining_wait_time(&*self.env.clock) / 2;
+            self.lookups.repair_partial_record((key, SecretHash::ORIGINAL_ID), wait, is_unknown).await;
         }
         Ok(())
     }
 
     /// Adds a Redis key to the session list of the principal in `auth`. Stores the principal's earlier global
     /// logouts in `auth`, so that they do not revoke this login.
-    pub(crate) async fn log_in_key(
+    pub(crate) async fn add_key_to_session_list(
         &self,
         namespace: &str,
         key: Key,
-        deadline_ms: u64,
+        absolute_deadline_ms: u64,
         auth: &mut AuthBlock,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let listing = Listing::new(namespace, &auth.principal, key);
-        auth.epoch_seen = self.add_to_session_list(&listing, "", deadline_ms, deadline).await?;
+        let listing = SessionListEntryId::new(namespace, &auth.principal, key);
+        auth.epoch_seen = self.add_to_session_list(&listing, "", absolute_deadline_ms, deadline).await?;
         Ok(())
     }
 
     /// Removes a key from the session list of the principal in `auth`.
-    pub(crate) async fn log_out_key(&self, namespace: &str, key: Key, auth: &AuthBlock, deadline: Deadline) {
+    pub(crate) async fn remove_key_from_session_list(
+        &self,
+        namespace: &str,
+        key: Key,
+        auth: &AuthBlock,
+        deadline: Deadline,
+    ) {
         if !auth.principal.is_empty() {
-            self.remove_from_session_list(&Listing::new(namespace, &auth.principal, key), deadline).await;
+            self.remove_from_session_list(
+                &SessionListEntryId::new(namespace, &auth.principal, key),
+                deadline,
+            )
+            .await;
         }
     }
 
     /// Keeps a Redis key without an absolute timeout in its principal's session list. A principal has one
     /// record per 100-day period, so the key's entry is copied into the current record if the key was last
     /// used in an earlier period.
-    pub(crate) async fn renew_key_listing(
+    pub(crate) async fn renew_key_list_entry(
         &self,
         key: Key,
         view: &SessionView<'_>,
@@ -219,18 +237,20 @@ impl Coordinator {
         if principal.is_empty() || !period::needs_relisting(view, self.engine.trusted_wall_ms()?) {
             return Ok(());
         }
-        self.renew_listing(&Listing::new(view.namespace(), principal, key), deadline).await
+        self.renew_session_list_entry(&SessionListEntryId::new(view.namespace(), principal, key), deadline)
+            .await
     }
 
     /// Creates a permanent, empty record in the global partition. The record's existence serves as a
     /// cluster-wide flag.
-    pub(crate) async fn put_marker(
+    pub(crate) async fn create_marker_record(
         &self,
         key: Key,
         namespace: &str,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let create = Policy::default().to_create_command(namespace.into(), &SessionLimits::global());
+        let create =
+            Policy::default().to_create_command(namespace.into(), &SessionLimits::for_global_partition());
         let create = Create { changes: Changes::default(), ..create };
         self.upsert_global_record(key, create, ResolvedWriteOptions::default(), deadline).await.map(drop)
     }

@@ -77,9 +77,9 @@ impl LiveSession {
             sets: Vec::new(),
         };
         let content = view.selected_content(attributes)?;
-        session.attributes = into_owned_names(content.attributes);
-        session.counters = into_owned_names(content.counters);
-        session.sets = into_owned_names(content.sets);
+        session.attributes = with_owned_names(content.attributes);
+        session.counters = with_owned_names(content.counters);
+        session.sets = with_owned_names(content.sets);
         Ok(session)
     }
 
@@ -91,7 +91,7 @@ impl LiveSession {
 }
 
 /// A borrowed view of a valid session's record. The session's content has not been decoded yet.
-pub struct LiveRecord<'r> {
+pub struct LiveSessionRecord<'r> {
     /// A view of the encoded record. Its login has already been moved to `auth`.
     pub view: SessionView<'r>,
     /// The session's current login, if any.
@@ -100,20 +100,20 @@ pub struct LiveRecord<'r> {
     pub expires_at_ms: u64,
     /// Whether a rotation has replaced the session ID that the client presented. Such an ID is accepted only
     /// during its grace period.
-    pub id_replaced: bool,
+    pub is_id_replaced: bool,
     /// When the session's validity was checked, in milliseconds since the Unix epoch.
-    pub now_ms: u64,
+    pub checked_at_ms: u64,
     /// The names of the attributes to return. If empty, the whole content is returned.
-    pub attributes: &'r [String],
+    pub selected_attributes: &'r [String],
     /// How far this node may be behind on each region's revocations. Empty unless the request limited this
     /// lag or asked for it.
-    pub staleness: Vec<RegionStaleness>,
+    pub revocation_lags: Vec<RegionStaleness>,
 }
 
-impl<'r> LiveRecord<'r> {
+impl<'r> LiveSessionRecord<'r> {
     /// Restricts the response to these attributes. An empty list selects the whole content.
-    pub(super) fn select_attributes(self, attributes: &'r [String]) -> Self {
-        Self { attributes, ..self }
+    pub(super) fn select_attributes(self, selected_attributes: &'r [String]) -> Self {
+        Self { selected_attributes, ..self }
     }
 
     /// Returns when the session ID was last rotated, or 0 if it never was.
@@ -126,15 +126,15 @@ impl<'r> LiveRecord<'r> {
         let expires_at_ms = self.expires_at_ms;
         Ok(LiveSession {
             expires_at_ms,
-            ..LiveSession::from_view_and_login(self.view, self.auth, self.attributes)?
+            ..LiveSession::from_view_and_login(self.view, self.auth, self.selected_attributes)?
         })
     }
 }
 
 fn rotated_at_ms(view: &SessionView<'_>) -> u64 {
-    view.rotations().current().map_or(0, |rotation| rotation.stamp().wall_ms())
+    view.rotations().winning_rotation().map_or(0, |rotation| rotation.stamp().wall_ms())
 }
 
-fn into_owned_names<T>(entries: Vec<(&str, T)>) -> Vec<(String, T)> {
+fn with_owned_names<T>(entries: Vec<(&str, T)>) -> Vec<(String, T)> {
     entries.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }

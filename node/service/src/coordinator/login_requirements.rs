@@ -13,7 +13,11 @@ impl ReadOptions {
     /// # Errors
     /// The session has no login, the login's level is too low, or the login is too old. The error's `missing`
     /// metadata is `login`, `level` or `age`, respectively.
-    pub(super) fn check_login(&self, auth: Option<&AuthView<'_>>, now_ms: u64) -> Result<(), Failure> {
+    pub(super) fn check_login_requirements(
+        &self,
+        auth: Option<&AuthView<'_>>,
+        now_ms: u64,
+    ) -> Result<(), Failure> {
         if self.login_level_min == 0 && self.login_age_ms_max.is_none() {
             return Ok(());
         }
@@ -24,9 +28,9 @@ impl ReadOptions {
         let Some(auth) = auth.filter(|auth| !auth.principal.is_empty()) else {
             return Err(login_needed("login", "the session is not logged in"));
         };
-        if auth.level < self.login_level_min {
+        if auth.assurance_level < self.login_level_min {
             return Err(login_needed("level", "the session's authentication level is lower than required")
-                .with("level", auth.level));
+                .with("level", auth.assurance_level));
         }
         let age_ms = now_ms.saturating_sub(auth.auth_time_ms);
         match self.login_age_ms_max {
@@ -64,7 +68,8 @@ mod tests {
             (requiring(2, Some(500)), Some(login(2)), 1_501, Some("age")),
             (requiring(2, Some(500)), Some(login(2)), 900, None),
         ] {
-            let rejection = options.check_login(auth.as_ref().map(AuthView::from).as_ref(), now_ms).err();
+            let rejection =
+                options.check_login_requirements(auth.as_ref().map(AuthView::from).as_ref(), now_ms).err();
             assert_eq!(rejection.as_ref().and_then(|failure| failure.metadata_value("missing")), missing);
         }
     }

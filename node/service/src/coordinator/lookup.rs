@@ -5,10 +5,10 @@ use std::time::Duration;
 use sojourn_base::status::{Failure, UNREACHABLE_REGIONS_KEY};
 use sojourn_model::session::{Liveness, SessionView};
 use sojourn_model::step::StepError;
-use sojourn_replication::{LookupMiss, PossiblyStaleDenial, check_denial_staleness};
+use sojourn_replication::{LookupMiss, PossiblyStaleDenial, detect_possibly_stale_denial};
 use sojourn_storage::engine::EngineError;
 
-use super::{CausalToken, Coordinator, Deadline, Target};
+use super::{CausalToken, Coordinator, Deadline, SessionTarget};
 
 impl Coordinator {
     /// Queries all other replicas and merges their states, if a session that is invalid on this replica might
@@ -16,9 +16,9 @@ impl Coordinator {
     ///
     /// # Errors
     /// No replica has a valid session, or the query could not be completed.
-    pub(super) async fn look_up_on_replicas(
+    pub(super) async fn look_up_session_on_replicas(
         &self,
-        target: Target,
+        target: SessionTarget,
         causal_token: &[u8],
         deadline: Deadline,
     ) -> Result<(), Failure> {
@@ -27,21 +27,25 @@ impl Coordinator {
         }
         // A node that cannot write also cannot merge the other replicas' states, so the client must try
         // another node.
-        self.engine.health()?;
-        let wait = deadline.wait_budget(&*self.env.clock);
+        self.engine.check_writable()?;
+        let wait = deadline.remaining_wait_time(&*self.env.clock);
         let lookup = self
             .lookups
-            .verify_denial((target.key, target.shown), wait, || self.check_for_stale_denial(target))
+            .verify_denial_with_replicas((target.key, target.shown), wait, || {
+                self.check_for_stale_denial(target)
+            })
             .await;
         if lookup.is_err() {
             // If the disk failed during the lookup, the responses could not be merged. Report that instead of
             // a missing session.
-            self.engine.health()?;
+            self.engine.check_writable()?;
         }
         // Unreachable regions normally make the result uncertain. But if this replica has every write that
         // the client's token covers, the session is not merely late to replicate.
         match lookup {
-            Err(LookupMiss::Unasked(regions)) if self.has_token_writes(target, causal_token).await => {
+            Err(LookupMiss::Unasked(regions))
+                if self.has_writes_in_causal_token(target, causal_token).await =>
+            {
                 Err(Failure::not_found().with(UNREACHABLE_REGIONS_KEY, regions.join(",")))
             }
             lookup => Ok(lookup?),
@@ -51,7 +55,7 @@ impl Coordinator {
     /// Returns `Some` if the session is invalid on this replica, but newer state from other replicas could
     /// make it valid. Returns `None` otherwise, including when the record or the policy cannot be read,
     /// because the request then reports that error itself.
-    async fn check_for_stale_denial(&self, target: Target) -> Option<PossiblyStaleDenial> {
+    async fn check_for_stale_denial(&self, target: SessionTarget) -> Option<PossiblyStaleDenial> {
         let now_ms = self.engine.trusted_wall_ms().ok()?;
         let Some(record) = self.engine.read(target.key).await.ok()? else {
             return Some(PossiblyStaleDenial::default());
@@ -60,19 +64,19 @@ impl Coordinator {
         let policy = self.load_policy(view.namespace()).await.ok()?;
         let policy_expiry_ms =
             |last_seen_ms| policy.tightened_deadline_ms(view.created().wall_ms(), last_seen_ms);
-        check_denial_staleness(Some(&view), &target.shown, now_ms, policy_expiry_ms)
+        detect_possibly_stale_denial(Some(&view), &target.shown, now_ms, policy_expiry_ms)
     }
 
     /// Fetches the rest of a record that this replica has received only in part. If no other replica has the
     /// record, it stays incomplete, and the request's next attempt reports the error.
-    pub(super) async fn complete_partial_record(&self, target: Target, deadline: Deadline) {
-        let wait = deadline.wait_budget(&*self.env.clock);
+    pub(super) async fn complete_partial_record(&self, target: SessionTarget, deadline: Deadline) {
+        let wait = deadline.remaining_wait_time(&*self.env.clock);
         self.lookups
-            .complete_partial_record((target.key, target.shown), wait, || self.has_partial_record(target))
+            .repair_partial_record((target.key, target.shown), wait, || self.has_partial_record(target))
             .await;
     }
 
-    async fn has_partial_record(&self, target: Target) -> bool {
+    async fn has_partial_record(&self, target: SessionTarget) -> bool {
         match self.engine.read(target.key).await {
             Ok(Some(record)) => SessionView::open(&record.state, &self.decode_limits)
                 .is_ok_and(|view| view.liveness(self.env.clock.wall_ms()) == Liveness::Partial),
@@ -83,7 +87,7 @@ impl Coordinator {
 
     /// Returns whether the causal token is a non-empty token for the session's partition, and this replica
     /// has all the writes that it covers.
-    async fn has_token_writes(&self, target: Target, causal_token: &[u8]) -> bool {
+    async fn has_writes_in_causal_token(&self, target: SessionTarget, causal_token: &[u8]) -> bool {
         let Ok(CausalToken { partition, vector }) = CausalToken::decode(causal_token) else { return false };
         partition == target.partition
             && !vector.dots.is_empty()

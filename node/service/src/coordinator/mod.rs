@@ -45,33 +45,33 @@ use sojourn_base::telemetry::{Counters, Readiness};
 use sojourn_config::ApiConfig;
 use sojourn_membership::MembershipWatch;
 use sojourn_model::session::{DecodeLimits, Key, Partition, ReplicaId, SecretHash, SessionLimits};
-use sojourn_replication::Lookups;
+use sojourn_replication::LookupService;
 use sojourn_storage::engine::Engine;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-pub use attempt::{Attempt, AttemptError, Wait};
+pub use attempt::{Attempt, AttemptError, WaitReason};
 pub use causal_token::CausalToken;
 pub use commit::ResolvedWriteOptions;
 pub use create::CreateSession;
 pub use deadline::Deadline;
-pub use keys::{KeyPolicy, KeyStatus};
-pub use live_session::{LiveRecord, LiveSession};
-pub use operation::{Operation, Outcome, RequestContext};
+pub use keys::{KeyStatus, RedisKeyPolicy};
+pub use live_session::{LiveSession, LiveSessionRecord};
+pub use operation::{OperationOutcome, RequestContext, SessionOperation};
 pub use options::{ReadOptions, WriteOptions, consistency_from_number, durability_from_number};
 pub use policies::PolicyPage;
 pub use principals::{ListedSession, PrincipalName};
-pub use progress::Progress;
+pub use progress::RequestProgress;
 pub use read::ReadResult;
 pub use receipt::{Receipt, ReceiptQuery, ReceiptWait};
-pub use replicas::Replicas;
+pub use replicas::ReplicaClient;
 pub use revoke::{RevokeResult, RevokeSession};
 pub use rotate::RotateSession;
 pub use router::{PartitionLocation, Router};
 pub use staleness::RegionStaleness;
 pub use update::{SessionChanges, TouchSession, UpdateSession};
-pub use validation::{check_namespace, check_principal, check_reason};
-pub use validity::Denial;
+pub use validation::{check_namespace, check_principal, check_revocation_reason};
+pub use validity::DenialReason;
 pub use write::WriteResult;
 
 // Former names of the items above.
@@ -85,16 +85,21 @@ pub use {
     self::write::Written,
 };
 
-use self::principals::DirectoryReader;
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {self::progress::Progress, self::replicas::Replicas, self::validation::check_reason};
+
+use self::principals::GlobalRecordReader;
 
 /// The dependencies and settings from which a `Coordinator` is built.
 pub struct CoordinatorParts {
     /// The storage engine that stores this node's sessions.
     pub engine: Arc<Engine>,
     /// The client for waiting on other replicas and fetching records from them.
-    pub replicas: Arc<dyn Replicas>,
+    pub replicas: Arc<dyn ReplicaClient>,
     /// Queries other replicas for sessions that this node does not have.
-    pub lookups: Arc<Lookups>,
+    pub lookups: Arc<LookupService>,
     /// A live view of the cluster's members and partition layout.
     pub membership: MembershipWatch,
     /// This node's replica ID.
@@ -122,15 +127,15 @@ pub struct CoordinatorParts {
 pub struct Coordinator {
     /// The storage engine of this node.
     pub engine: Arc<Engine>,
-    replicas: Arc<dyn Replicas>,
-    lookups: Arc<Lookups>,
+    replica_client: Arc<dyn ReplicaClient>,
+    lookups: Arc<LookupService>,
     /// Maps partitions to their replicas.
     pub router: Router,
     /// The clock, random number generator and task spawner.
     pub env: Environment,
     /// The API settings, such as request timeouts and the in-flight limit.
     pub config: ApiConfig,
-    limits: SessionLimits,
+    session_limits: SessionLimits,
     /// The limits for decoding records.
     pub decode_limits: DecodeLimits,
     /// The counters behind the request metrics.
@@ -141,19 +146,19 @@ pub struct Coordinator {
     in_flight_slots: Semaphore,
     /// The number of partitions in the cluster.
     pub partition_count: u32,
-    directory: DirectoryReader,
-    shutdown: CancellationToken,
+    global_records: GlobalRecordReader,
+    shutdown_token: CancellationToken,
 }
 
 /// The session that a request addresses, and the ID that the client presented for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Target {
+pub struct SessionTarget {
     /// The session key.
     pub key: Key,
     /// The partition that contains the session.
     pub partition: Partition,
     /// Identifies the session ID that the client presented: the hash of the secret that a rotation added to
-    /// the ID, or `SecretHash::FIRST` for the session's original ID.
+    /// the ID, or `SecretHash::ORIGINAL_ID` for the session's original ID.
     pub shown: SecretHash,
 }
 
@@ -163,25 +168,25 @@ impl Coordinator {
     pub fn new(parts: CoordinatorParts) -> Self {
         let partition_count = parts.membership.borrow().layout.partition_count;
         Self {
-            directory: DirectoryReader::new(
+            global_records: GlobalRecordReader::new(
                 parts.engine.clone(),
                 parts.lookups.clone(),
                 parts.key_secret,
                 parts.limits.clone(),
             ),
             engine: parts.engine,
-            replicas: parts.replicas,
+            replica_client: parts.replicas,
             lookups: parts.lookups,
             router: Router::new(parts.membership, parts.replica, parts.region),
             env: parts.env,
             in_flight_slots: Semaphore::new(parts.config.calls_max),
             config: parts.config,
-            limits: parts.limits,
+            session_limits: parts.limits,
             decode_limits: DecodeLimits::default(),
             counters: parts.counters,
             readiness: parts.readiness,
             partition_count,
-            shutdown: parts.closing,
+            shutdown_token: parts.closing,
         }
     }
 
@@ -197,8 +202,8 @@ impl Coordinator {
     }
 
     /// Builds a `SessionTarget` from a session key, for requests that do not include a session ID.
-    pub(crate) fn target_for_key(&self, key: Key) -> Target {
-        Target { key, partition: self.engine.partition(&key), shown: SecretHash::FIRST }
+    pub(crate) fn target_for_key(&self, key: Key) -> SessionTarget {
+        SessionTarget { key, partition: self.engine.partition(&key), shown: SecretHash::ORIGINAL_ID }
     }
 }
 
@@ -209,3 +214,7 @@ impl Coordinator {
         self.locate_partition(partition)
     }
 }
+
+#[deprecated(note = "renamed to `SessionTarget`")]
+#[doc(hidden)]
+pub type Target = SessionTarget;

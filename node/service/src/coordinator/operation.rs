@@ -5,14 +5,14 @@ use sojourn_model::session::DecodeError;
 
 use super::write::WritePlan;
 use super::{
-    Attempt, AttemptError, Coordinator, CreateSession, Deadline, LiveRecord, Progress, ReadOptions,
-    ReadResult, Receipt, ReceiptQuery, RevokeResult, RevokeSession, RotateSession, Target, TouchSession,
-    UpdateSession, Wait, WriteResult,
+    Attempt, AttemptError, Coordinator, CreateSession, Deadline, LiveSessionRecord, ReadOptions, ReadResult,
+    Receipt, ReceiptQuery, RequestProgress, RevokeResult, RevokeSession, RotateSession, SessionTarget,
+    TouchSession, UpdateSession, WaitReason, WriteResult,
 };
 
 /// An operation on one session.
 #[derive(Clone)]
-pub enum Operation {
+pub enum SessionOperation {
     /// Reads the session.
     Read(ReadOptions),
     /// Creates the session, and logs in its principal if it has one.
@@ -26,12 +26,12 @@ pub enum Operation {
     /// Revokes the session permanently.
     Revoke(RevokeSession),
     /// Reports which regions have applied the session's revocation.
-    Receipt(ReceiptQuery),
+    GetReceipt(ReceiptQuery),
 }
 
 /// The result of a [`SessionOperation`]. `R` is the type into which the caller encodes the session that a
 /// read returns.
-pub enum Outcome<R = ReadResult> {
+pub enum OperationOutcome<R = ReadResult> {
     /// The session that a read found.
     Read(R),
     /// The result of creating a session.
@@ -54,9 +54,9 @@ pub struct RequestContext<'a> {
     /// The session's namespace.
     pub namespace: &'a str,
     /// The session's key and partition, and the hash of the session ID that the client presented.
-    pub target: Target,
+    pub target: SessionTarget,
     /// The operation to run on the session.
-    pub operation: &'a Operation,
+    pub operation: &'a SessionOperation,
 }
 
 impl Coordinator {
@@ -68,21 +68,25 @@ impl Coordinator {
     ///
     /// # Errors
     /// The request failed, or [`Self::resume_request`] must continue it.
-    pub fn attempt<R>(
+    pub fn attempt_request<R>(
         &self,
         context: RequestContext<'_>,
-        encode_read: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
-    ) -> Attempt<Outcome<R>> {
+        encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
+    ) -> Attempt<OperationOutcome<R>> {
         // Shutdown marks the node as not ready and then waits for all slots. A write therefore takes its slot
         // before it checks readiness, so that no write is accepted after the final flush to disk.
         let _slot = match context.operation {
-            Operation::Read(options) if !options.touch => None,
-            _ => Some(self.in_flight_slots.try_acquire().map_err(|_| AttemptError::Wait(Wait::Admission))?),
+            SessionOperation::Read(options) if !options.touch_session => None,
+            _ => Some(
+                self.in_flight_slots
+                    .try_acquire()
+                    .map_err(|_| AttemptError::MustWait(WaitReason::Admission))?,
+            ),
         };
         if !self.readiness.is_ready() {
-            return Err(AttemptError::Wait(Wait::Admission));
+            return Err(AttemptError::MustWait(WaitReason::Admission));
         }
-        self.advance(context, &mut None, &mut Progress::default(), encode_read)
+        self.advance_request(context, &mut None, &mut RequestProgress::default(), encode_read)
     }
 
     /// Continues a request after its attempt returned `wait`. Must be called inside
@@ -92,39 +96,49 @@ impl Coordinator {
     /// # Errors
     /// No valid session has the ID, the request is invalid, or the requested consistency or durability cannot
     /// be reached.
-    pub async fn resume(
+    pub async fn resume_request(
         &self,
         context: RequestContext<'_>,
-        wait: Wait,
+        wait: WaitReason,
         deadline: Deadline,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<OperationOutcome, Failure> {
         let mut plan = None;
-        self.drive(wait, deadline, |progress| {
-            self.advance(context, &mut plan, progress, ReadResult::from_record)
+        self.drive_to_completion(wait, deadline, |progress| {
+            self.advance_request(context, &mut plan, progress, ReadResult::from_record)
         })
         .await
     }
 
     /// Runs a request until it completes or must wait. `plan` and `progress` contain the results of the
     /// request's earlier attempts, if there were any.
-    fn advance<'a, R>(
+    fn advance_request<'a, R>(
         &self,
         context: RequestContext<'a>,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut Progress,
-        encode_read: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
-    ) -> Attempt<Outcome<R>> {
+        progress: &mut RequestProgress,
+        encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
+    ) -> Attempt<OperationOutcome<R>> {
         match context.operation {
-            Operation::Read(options) => {
-                self.read(context, options, plan, progress, encode_read).map(Outcome::Read)
+            SessionOperation::Read(options) => self
+                .try_read_session(context, options, plan, progress, encode_read)
+                .map(OperationOutcome::Read),
+            SessionOperation::Create(create) => {
+                self.try_create_session(context, create, plan, progress).map(OperationOutcome::Created)
             }
-            Operation::Create(create) => self.create(context, create, plan, progress).map(Outcome::Created),
-            Operation::Update(update) => self.update(context, update, plan, progress).map(Outcome::Updated),
-            Operation::Touch(touch) => self.touch(context, touch, plan, progress).map(Outcome::Touched),
-            Operation::Rotate(rotate) => self.rotate(context, rotate, plan, progress).map(Outcome::Rotated),
-            Operation::Revoke(revoke) => self.revoke(context, revoke, plan, progress).map(Outcome::Revoked),
-            Operation::Receipt(query) => {
-                self.query_receipt(context.target, query, progress).map(Outcome::Receipt)
+            SessionOperation::Update(update) => {
+                self.try_update_session(context, update, plan, progress).map(OperationOutcome::Updated)
+            }
+            SessionOperation::Touch(touch) => {
+                self.try_touch_session(context, touch, plan, progress).map(OperationOutcome::Touched)
+            }
+            SessionOperation::Rotate(rotate) => {
+                self.try_rotate_session_id(context, rotate, plan, progress).map(OperationOutcome::Rotated)
+            }
+            SessionOperation::Revoke(revoke) => {
+                self.try_revoke_session(context, revoke, plan, progress).map(OperationOutcome::Revoked)
+            }
+            SessionOperation::GetReceipt(query) => {
+                self.query_receipt(context.target, query, progress).map(OperationOutcome::Receipt)
             }
         }
     }

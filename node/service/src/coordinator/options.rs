@@ -28,7 +28,7 @@ pub struct ReadOptions {
     /// The maximum age of the session's login, in milliseconds.
     pub login_age_ms_max: Option<u64>,
     /// Whether to extend the session's idle deadline before the read.
-    pub touch: bool,
+    pub touch_session: bool,
 }
 
 /// The options of a write request.
@@ -53,7 +53,7 @@ impl Coordinator {
         namespace: &str,
         options: WriteOptions,
     ) -> Result<WriteOptions, Failure> {
-        if !options.needs_policy() {
+        if !options.needs_policy_defaults() {
             return Ok(options);
         }
         Ok(options.with_policy_defaults(&*self.load_policy(namespace).await?))
@@ -70,7 +70,7 @@ impl ReadOptions {
 
 impl WriteOptions {
     /// Returns whether the consistency level or the durability is unset and must come from the policy.
-    pub(super) fn needs_policy(&self) -> bool {
+    pub(super) fn needs_policy_defaults(&self) -> bool {
         self.consistency.is_none() || self.durability.is_none()
     }
 

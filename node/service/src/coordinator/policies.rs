@@ -14,10 +14,10 @@ use super::{
 
 /// The maximum number of records that are scanned to build one page of policies. Principal records are stored
 /// in the same partition, so they count toward this limit.
-const RECORDS_EXAMINED_MAX: usize = 4_096;
+const RECORDS_SCANNED_PER_PAGE_MAX: usize = 4_096;
 
 /// The number of records read from the engine at a time.
-const SCAN_BATCH_SIZE: usize = 256;
+const RECORDS_PER_SCAN_BATCH: usize = 256;
 
 /// One page of the list of namespace policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Coordinator {
 
     pub(super) async fn load_policy(&self, namespace: &str) -> Result<Arc<Policy>, Failure> {
         self.drive_with_default_deadline(|progress| {
-            Ok(self.directory.policy(namespace, &progress.loaded_records)?.policy.clone())
+            Ok(self.global_records.try_get_policy(namespace, &progress.loaded_records)?.policy.clone())
         })
         .await
     }
@@ -53,18 +53,23 @@ impl Coordinator {
         &self,
         namespace: &str,
         policy: &Policy,
-        options: WriteOptions,
+        client_options: WriteOptions,
         deadline: Deadline,
     ) -> Result<Arc<Policy>, Failure> {
         check_namespace(namespace)?;
-        policy.validate(&self.limits).map_err(|error| {
+        policy.validate(&self.session_limits).map_err(|error| {
             let failure = Failure::new(Reason::InvalidField, error.to_string()).with("field", error.field);
             failure.with("actual", error.actual).with("allowed", format!("{} to {}", error.min, error.max))
         })?;
-        let create = policy.to_create_command(namespace.into(), &SessionLimits::global());
-        let resolved_options = ResolvedWriteOptions { options, ..ResolvedWriteOptions::default() };
-        self.upsert_global_record(self.directory.policy_key(namespace), create, resolved_options, deadline)
-            .await?;
+        let create = policy.to_create_command(namespace.into(), &SessionLimits::for_global_partition());
+        let resolved_options = ResolvedWriteOptions { client_options, ..ResolvedWriteOptions::default() };
+        self.upsert_global_record(
+            self.global_records.policy_key(namespace),
+            create,
+            resolved_options,
+            deadline,
+        )
+        .await?;
         self.load_policy(namespace).await
     }
 
@@ -77,7 +82,7 @@ impl Coordinator {
     pub async fn revoke_namespace(
         &self,
         namespace: &str,
-        options: WriteOptions,
+        client_options: WriteOptions,
         wait: ReceiptWait,
         deadline: Deadline,
     ) -> Result<Receipt, Failure> {
@@ -91,14 +96,19 @@ impl Coordinator {
         // this one.
         let cutoff_ms = cutoff_ms.max(self.load_policy(namespace).await?.ended_before_ms);
         let create = Create {
-            changes: Policy::end_sessions(cutoff_ms),
-            ..Policy::default().to_create_command(namespace.into(), &SessionLimits::global())
+            changes: Policy::namespace_logout_changes(cutoff_ms),
+            ..Policy::default().to_create_command(namespace.into(), &SessionLimits::for_global_partition())
         };
-        let options = self.resolve_write_options(namespace, options).await?;
+        let client_options = self.resolve_write_options(namespace, client_options).await?;
         let resolved_options =
-            ResolvedWriteOptions { options, needs_receipt: true, ..ResolvedWriteOptions::default() };
+            ResolvedWriteOptions { client_options, needs_receipt: true, ..ResolvedWriteOptions::default() };
         let committed = self
-            .upsert_global_record(self.directory.policy_key(namespace), create, resolved_options, deadline)
+            .upsert_global_record(
+                self.global_records.policy_key(namespace),
+                create,
+                resolved_options,
+                deadline,
+            )
             .await?;
         let receipt = self
             .wait_for_receipt(
@@ -126,15 +136,16 @@ impl Coordinator {
     pub async fn list_policies(&self, after: Option<Key>, items_max: usize) -> Result<PolicyPage, Failure> {
         let mut page = PolicyPage { next: after, ..PolicyPage::default() };
         let mut examined = 0;
-        while examined < RECORDS_EXAMINED_MAX {
-            let records = self.engine.scan(self.global_partition(), page.next, SCAN_BATCH_SIZE).await?;
-            let is_last_batch = records.len() < SCAN_BATCH_SIZE;
+        while examined < RECORDS_SCANNED_PER_PAGE_MAX {
+            let records =
+                self.engine.scan(self.global_partition(), page.next, RECORDS_PER_SCAN_BATCH).await?;
+            let is_last_batch = records.len() < RECORDS_PER_SCAN_BATCH;
             examined += records.len();
             for (key, state) in records {
                 page.next = Some(key);
                 let namespace = SessionView::open(&state, &self.decode_limits)?.namespace().to_owned();
                 // Skip the other records of the global partition, such as principals.
-                if self.directory.policy_key(&namespace) != key {
+                if self.global_records.policy_key(&namespace) != key {
                     continue;
                 }
                 let policy = self.load_policy(&namespace).await?;

@@ -8,42 +8,42 @@ use sojourn_base::status::Failure;
 use sojourn_model::session::{Key, VersionVector};
 use sojourn_storage::engine::{Committed, Engine, Record};
 
-use super::staleness::Freshness;
-use super::{Attempt, AttemptError, Receipt, Wait};
+use super::staleness::FreshnessSnapshot;
+use super::{Attempt, AttemptError, Receipt, WaitReason};
 
 /// The results of the waits that a request has completed, which its later attempts use. The default value,
 /// used for a first attempt, does not allocate.
 #[derive(Default)]
-pub struct Progress {
+pub struct RequestProgress {
     /// Whether the request has an in-flight slot and a deadline.
     pub(super) is_admitted: bool,
     pub(super) loaded_records: LoadedRecords,
-    pub(super) causal_token_wait: WaitResult,
-    pub(super) freshness: Option<Freshness>,
-    pub(super) quorum_read: WaitResult,
-    pub(super) lookup: WaitResult,
-    pub(super) record_completion: WaitResult,
+    pub(super) causal_token_wait_result: WaitResult,
+    pub(super) freshness_snapshot: Option<FreshnessSnapshot>,
+    pub(super) quorum_read_result: WaitResult,
+    pub(super) replica_lookup_result: WaitResult,
+    pub(super) partial_record_fetch_result: WaitResult,
     /// The error to return after the request has recorded an eviction or the use of a replaced session ID.
     /// Later attempts return this error, even if that write changed the session's state.
-    pub(super) denial: Option<Failure>,
+    pub(super) final_denial_error: Option<Failure>,
     /// The result of adding a login to its principal's session list: the global logouts that preceded the
     /// login, and so do not revoke it.
-    pub(super) login: WaitResult<VersionVector>,
-    pub(super) listing_renewal: WaitResult,
-    pub(super) listing_removal: WaitResult,
-    pub(super) commit: WaitResult<Committed>,
+    pub(super) list_addition_result: WaitResult<VersionVector>,
+    pub(super) list_renewal_result: WaitResult,
+    pub(super) list_removal_result: WaitResult,
+    pub(super) commit_result: WaitResult<Committed>,
     /// The number of the replication log block that must be synced to disk before the response is sent.
-    pub(super) unsynced_block: Option<u64>,
-    pub(super) sync: WaitResult,
-    pub(super) confirmations: WaitResult,
-    pub(super) receipt: WaitResult<Receipt>,
+    pub(super) unsynced_log_block: Option<u64>,
+    pub(super) log_sync_result: WaitResult,
+    pub(super) confirmation_result: WaitResult,
+    pub(super) receipt_result: WaitResult<Receipt>,
 }
 
-impl Progress {
+impl RequestProgress {
     /// Succeeds if the request already has an in-flight slot and a deadline. Otherwise, makes the request
     /// wait for them with `WaitReason::Admission`.
     pub(super) fn require_admission(&self) -> Attempt<()> {
-        if self.is_admitted { Ok(()) } else { Err(AttemptError::Wait(Wait::Admission)) }
+        if self.is_admitted { Ok(()) } else { Err(AttemptError::MustWait(WaitReason::Admission)) }
     }
 }
 
@@ -61,17 +61,17 @@ impl<T> WaitResult<T> {
         self.0.is_some()
     }
 
-    pub(super) fn finish(&mut self, result: Result<T, Failure>) {
+    pub(super) fn set_result(&mut self, result: Result<T, Failure>) {
         self.0 = Some(result);
     }
 
     /// Returns the stored result. If the wait has not run yet, returns `MustWait` with the value that `wait`
     /// builds.
-    pub(super) fn get_or_wait(&self, wait: impl FnOnce() -> Wait) -> Attempt<&T> {
+    pub(super) fn get_or_wait(&self, wait: impl FnOnce() -> WaitReason) -> Attempt<&T> {
         match &self.0 {
             Some(Ok(value)) => Ok(value),
             Some(Err(failure)) => Err(AttemptError::Failed(failure.clone())),
-            None => Err(AttemptError::Wait(wait())),
+            None => Err(AttemptError::MustWait(wait())),
         }
     }
 }
@@ -97,26 +97,38 @@ impl LoadedRecords {
 
     /// Returns a session's record and version vector from the engine's cache or from this request's copy. If
     /// neither has the record, returns `MustWait`, so that it is loaded from disk.
-    pub(super) fn record(&self, engine: &Engine, key: Key) -> Attempt<Option<Record>> {
-        engine.try_read(key).map_or_else(|| self.saved_record(key, Wait::Record), Ok)
+    pub(super) fn try_get_record(&self, engine: &Engine, key: Key) -> Attempt<Option<Record>> {
+        engine
+            .try_read(key)
+            .map_or_else(|| self.try_get_loaded_record(key, WaitReason::SessionRecordLoad), Ok)
     }
 
     /// Returns a session's encoded state from the engine's cache or from this request's copy. If neither has
     /// the state, returns `MustWait`, so that it is loaded from disk.
-    pub(super) fn state(&self, engine: &Engine, key: Key) -> Attempt<Option<Bytes>> {
-        engine.try_read_state(key).map_or_else(|| self.saved_state(key, Wait::Record), Ok)
+    pub(super) fn try_get_encoded_state(&self, engine: &Engine, key: Key) -> Attempt<Option<Bytes>> {
+        engine
+            .try_read_encoded_state(key)
+            .map_or_else(|| self.try_get_loaded_state(key, WaitReason::SessionRecordLoad), Ok)
     }
 
-    pub(super) fn saved_state(&self, key: Key, make_wait: fn(Key) -> Wait) -> Attempt<Option<Bytes>> {
-        Ok(self.saved_record(key, make_wait)?.map(|record| record.state))
+    pub(super) fn try_get_loaded_state(
+        &self,
+        key: Key,
+        make_wait: fn(Key) -> WaitReason,
+    ) -> Attempt<Option<Bytes>> {
+        Ok(self.try_get_loaded_record(key, make_wait)?.map(|record| record.state))
     }
 
     /// Returns this request's copy of a record. If the record has not been loaded, returns `MustWait` with
     /// the value that `make_wait` builds.
-    fn saved_record(&self, key: Key, make_wait: fn(Key) -> Wait) -> Attempt<Option<Record>> {
+    fn try_get_loaded_record(&self, key: Key, make_wait: fn(Key) -> WaitReason) -> Attempt<Option<Record>> {
         match self.0.iter().find(|(loaded, _)| *loaded == key) {
             Some((_, read)) => Ok(read.clone()?),
-            None => Err(AttemptError::Wait(make_wait(key))),
+            None => Err(AttemptError::MustWait(make_wait(key))),
         }
     }
 }
+
+#[deprecated(note = "renamed to `RequestProgress`")]
+#[doc(hidden)]
+pub type Progress = RequestProgress;

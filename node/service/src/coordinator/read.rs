@@ -2,7 +2,7 @@
 //! requires it.
 
 use bytes::Bytes;
-use sojourn_base::status::{Failure, ID_TAKEN_UNTIL_MS_KEY, Reason};
+use sojourn_base::status::{Failure, ID_RESERVED_UNTIL_MS_KEY, Reason};
 use sojourn_model::session::{DecodeError, SessionView};
 use sojourn_replication::{Consistency, PeerRecord, ReadShortfall};
 use sojourn_storage::engine::Durability;
@@ -11,8 +11,8 @@ use super::denial::DenialHandler;
 use super::validity::AccessKind;
 use super::write::WritePlan;
 use super::{
-    Attempt, AttemptError, CausalToken, Coordinator, Deadline, LiveRecord, LiveSession, Progress,
-    ReadOptions, RegionStaleness, RequestContext, Target, TouchSession, Wait, WriteOptions,
+    Attempt, AttemptError, CausalToken, Coordinator, Deadline, LiveSession, LiveSessionRecord, ReadOptions,
+    RegionStaleness, RequestContext, RequestProgress, SessionTarget, TouchSession, WaitReason, WriteOptions,
 };
 
 /// The result of a read: the session and the response metadata.
@@ -33,26 +33,26 @@ pub struct ReadResult {
 }
 
 impl Coordinator {
-    pub(super) fn read<'a, R>(
+    pub(super) fn try_read_session<'a, R>(
         &self,
         context: RequestContext<'a>,
         options: &ReadOptions,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut Progress,
-        encode_read: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
+        progress: &mut RequestProgress,
+        encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
     ) -> Attempt<R> {
-        Self::require_causal_token(&options.causal_token, context.target, progress)?;
-        if options.needs_staleness() && progress.freshness.is_none() {
+        Self::require_causal_token_writes(&options.causal_token, context.target, progress)?;
+        if options.needs_revocation_lag() && progress.freshness_snapshot.is_none() {
             // The freshness snapshot must predate every record that the read loads. Require admission first,
             // because a first attempt's progress is discarded.
             progress.require_admission()?;
-            progress.freshness = Some(self.capture_freshness(options, context.target));
+            progress.freshness_snapshot = Some(self.capture_freshness(options, context.target));
         }
-        if options.touch {
+        if options.touch_session {
             self.touch_before_read(context, options, plan, progress)?;
         }
-        let read = self.read_record(context, options, progress, encode_read);
-        if !matches!(read, Err(AttemptError::Wait(_))) {
+        let read = self.read_and_validate_record(context, options, progress, encode_read);
+        if !matches!(read, Err(AttemptError::MustWait(_))) {
             self.counters.add_reads(1);
         }
         read
@@ -67,11 +67,11 @@ impl Coordinator {
         context: RequestContext<'a>,
         options: &ReadOptions,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
     ) -> Attempt<()> {
         // A quorum read waits after the touch, and only an admitted request may wait once it has changed something.
         if options.effective_consistency(
-            &self.directory.policy(context.namespace, &progress.loaded_records)?.policy,
+            &self.global_records.try_get_policy(context.namespace, &progress.loaded_records)?.policy,
         ) != Consistency::LocalOne
         {
             progress.require_admission()?;
@@ -82,50 +82,51 @@ impl Coordinator {
             causal_token: options.causal_token.clone(),
             ..WriteOptions::default()
         };
-        self.touch(context, &TouchSession { options, ..TouchSession::default() }, plan, progress).map(drop)
+        self.try_touch_session(context, &TouchSession { options, ..TouchSession::default() }, plan, progress)
+            .map(drop)
     }
 
-    fn read_record<R>(
+    fn read_and_validate_record<R>(
         &self,
         RequestContext { namespace, target, .. }: RequestContext<'_>,
         options: &ReadOptions,
-        progress: &Progress,
-        encode_read: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
+        progress: &RequestProgress,
+        encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
     ) -> Attempt<R> {
-        let policy = &self.directory.policy(namespace, &progress.loaded_records)?.policy;
+        let policy = &self.global_records.try_get_policy(namespace, &progress.loaded_records)?.policy;
         let level = options.effective_consistency(policy);
         if level != Consistency::LocalOne {
-            progress.quorum_read.get_or_wait(|| Wait::Quorum(target, level))?;
+            progress.quorum_read_result.get_or_wait(|| WaitReason::QuorumRead(target, level))?;
         }
-        let now_ms = self.now_ms(progress)?;
+        let now_ms = self.trusted_now_ms(progress)?;
         let denials = DenialHandler { target, causal_token: &options.causal_token, progress };
         let record = progress
             .loaded_records
-            .record(&self.engine, target.key)
+            .try_get_record(&self.engine, target.key)
             .map_err(|error| denials.handle_read_error(error))?;
         let Some(record) = record else {
             // If the lookup's outcome is already known, fail immediately, so that a flood of unknown IDs does
             // not use up in-flight slots.
             if !progress.is_admitted
-                && let Some(unknown) = self.lookups.immediate_miss(&(target.key, target.shown))
+                && let Some(unknown) = self.lookups.cached_or_rate_limited_miss(&(target.key, target.shown))
             {
                 return Err(AttemptError::Failed(unknown.into()));
             }
-            return Err(denials.not_found());
+            return Err(denials.handle_not_found());
         };
-        let add_retention = |error| self.with_id_retention(error, &record.state);
+        let add_retention = |error| self.add_id_retention_time(error, &record.state);
         denials.check_earlier_denial().map_err(add_retention)?;
 
         let mut view = SessionView::open(&record.state, &self.decode_limits)?;
         let purpose = AccessKind::Read(target.shown);
         let verdict =
             self.check_validity(&mut view, target.key, purpose, policy, now_ms, &progress.loaded_records)?;
-        let valid = verdict.map_err(|denial| add_retention(denials.deny(denial, now_ms)))?;
+        let valid = verdict.map_err(|denial| add_retention(denials.handle_denial(denial, now_ms)))?;
         let has_principal = valid.principal().is_some();
         let mut live = valid.into_record(view, now_ms);
-        options.check_login(live.auth.as_ref(), now_ms)?;
-        if let Some(freshness) = &progress.freshness {
-            live.staleness = self.check_staleness(freshness, has_principal)?;
+        options.check_login_requirements(live.auth.as_ref(), now_ms)?;
+        if let Some(freshness) = &progress.freshness_snapshot {
+            live.revocation_lags = self.check_revocation_lag(freshness, has_principal)?;
         }
         let causal_token = CausalToken::encode_to_vec(target.partition, &record.vector);
         Ok(encode_read(live.select_attributes(&options.attributes), &causal_token)?)
@@ -133,12 +134,12 @@ impl Coordinator {
 
     /// If `error` is a not-found or revoked error, adds the time until which the session's record is
     /// retained. The session ID cannot be reused before that time.
-    fn with_id_retention(&self, error: AttemptError, state: &Bytes) -> AttemptError {
+    fn add_id_retention_time(&self, error: AttemptError, state: &Bytes) -> AttemptError {
         match (error, SessionView::open(state, &self.decode_limits)) {
             (AttemptError::Failed(failure), Ok(view))
                 if matches!(failure.reason(), Reason::SessionNotFound | Reason::SessionRevoked) =>
             {
-                failure.with(ID_TAKEN_UNTIL_MS_KEY, view.without_content().retained_until_ms()).into()
+                failure.with(ID_RESERVED_UNTIL_MS_KEY, view.without_content().retained_until_ms()).into()
             }
             (error, _) => error,
         }
@@ -146,19 +147,19 @@ impl Coordinator {
 
     /// Fetches the session from as many replicas as the consistency level requires, and merges their states
     /// into this replica.
-    pub(super) async fn merge_from_replicas(
+    pub(super) async fn merge_state_from_replicas(
         &self,
-        target: Target,
+        target: SessionTarget,
         level: Consistency,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let wait = deadline.wait_budget(&*self.env.clock);
-        let fetched = self.replicas.fetch(target.key, level, wait).await;
-        let fetched = fetched.map_err(|shortfall| read_consistency_not_reached(&shortfall))?;
+        let wait = deadline.remaining_wait_time(&*self.env.clock);
+        let fetched = self.replica_client.fetch(target.key, level, wait).await;
+        let fetched = fetched.map_err(|shortfall| read_consistency_not_reached_error(&shortfall))?;
         if sojourn_model::injected_bug!(QuorumReadIsNotMerged) {
             return Ok(());
         }
-        for (state, covered) in fetched.into_iter().filter_map(PeerRecord::into_state) {
+        for (state, covered) in fetched.into_iter().filter_map(PeerRecord::into_record_and_write_coverage) {
             self.engine.merge_states(target.partition, vec![(target.key, state)], covered).await?;
         }
         Ok(())
@@ -170,18 +171,18 @@ impl ReadResult {
     ///
     /// # Errors
     /// The record is malformed.
-    pub fn from_record(mut record: LiveRecord<'_>, causal_token: &[u8]) -> Result<Self, DecodeError> {
+    pub fn from_record(mut record: LiveSessionRecord<'_>, causal_token: &[u8]) -> Result<Self, DecodeError> {
         Ok(Self {
             causal_token: Bytes::copy_from_slice(causal_token),
-            id_replaced: record.id_replaced,
-            staleness: std::mem::take(&mut record.staleness),
-            answered_at_ms: record.now_ms,
+            id_replaced: record.is_id_replaced,
+            staleness: std::mem::take(&mut record.revocation_lags),
+            answered_at_ms: record.checked_at_ms,
             session: record.into_session()?,
         })
     }
 }
 
-fn read_consistency_not_reached(shortfall: &ReadShortfall) -> Failure {
+fn read_consistency_not_reached_error(shortfall: &ReadShortfall) -> Failure {
     let message = "too few replicas responded in time";
     let failure = Failure::new(Reason::ReadConsistencyNotReached, message);
     failure

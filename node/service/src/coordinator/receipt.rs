@@ -7,7 +7,7 @@ use sojourn_base::status::Failure;
 use sojourn_model::session::{Liveness, Partition, SessionView, VersionVector};
 use sojourn_replication::Coverage;
 
-use super::{Attempt, CausalToken, Coordinator, Deadline, Progress, Target, Wait};
+use super::{Attempt, CausalToken, Coordinator, Deadline, RequestProgress, SessionTarget, WaitReason};
 
 /// The regions that must apply a revocation before the response is sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,14 +33,14 @@ pub struct ReceiptQuery {
     /// The [`Receipt::token`] of the revocation.
     pub token: Bytes,
     /// The regions that must apply the revocation before the response is sent.
-    pub wait: ReceiptWait,
+    pub regions_to_await: ReceiptWait,
 }
 
 /// The names of the regions that must apply a revocation before the response is sent.
 pub struct AwaitedRegions(BTreeSet<String>);
 
 impl AwaitedRegions {
-    fn are_all_complete(&self, coverage: &Coverage) -> bool {
+    fn have_all_applied_revocation(&self, coverage: &Coverage) -> bool {
         let is_complete = |region: &String| coverage.get(region).is_none_or(|region| region.complete);
         self.0.iter().all(is_complete)
     }
@@ -57,7 +57,7 @@ impl Coordinator {
         wait: ReceiptWait,
         partition: Partition,
     ) -> Result<AwaitedRegions, Failure> {
-        let known_regions = self.partition_regions(partition);
+        let known_regions = self.regions_storing_partition(partition);
         if wait.all && !wait.regions.is_empty() {
             return Err(Failure::invalid_field("wait.regions", "empty if wait.all is set"));
         }
@@ -76,34 +76,38 @@ impl Coordinator {
         partition: Partition,
     ) -> AwaitedRegions {
         AwaitedRegions(if wait.all {
-            self.partition_regions(partition)
+            self.regions_storing_partition(partition)
         } else {
             wait.regions.iter().cloned().collect()
         })
     }
 
-    fn partition_regions(&self, partition: Partition) -> BTreeSet<String> {
-        self.replicas.coverage(partition, &VersionVector::new()).into_keys().collect()
+    fn regions_storing_partition(&self, partition: Partition) -> BTreeSet<String> {
+        self.replica_client.coverage(partition, &VersionVector::new()).into_keys().collect()
     }
 
     pub(super) fn query_receipt(
         &self,
-        target: Target,
+        target: SessionTarget,
         query: &ReceiptQuery,
-        progress: &Progress,
+        progress: &RequestProgress,
     ) -> Attempt<Receipt> {
         progress.require_admission()?;
         let partition = target.partition;
         let vector = decode_receipt_token(&query.token, partition)?;
         // Validate only before the wait, so that a region that leaves in the meantime does not fail the
         // request.
-        if !progress.receipt.is_finished() {
-            self.resolve_awaited_regions(query.wait.clone(), partition)?;
+        if !progress.receipt_result.is_finished() {
+            self.resolve_awaited_regions(query.regions_to_await.clone(), partition)?;
         }
         let wait = || {
-            Wait::Receipt(partition, vector.clone(), self.awaited_regions_unchecked(&query.wait, partition))
+            WaitReason::RevocationReceipt(
+                partition,
+                vector.clone(),
+                self.awaited_regions_unchecked(&query.regions_to_await, partition),
+            )
         };
-        let mut receipt = progress.receipt.get_or_wait(wait)?.clone();
+        let mut receipt = progress.receipt_result.get_or_wait(wait)?.clone();
         // Version vectors also cover skipped writes. If the revocation was lost, no region may be reported as
         // having applied it.
         if self.is_revocation_lost(target, &vector, progress)? {
@@ -140,10 +144,11 @@ impl Coordinator {
         awaited: &AwaitedRegions,
         deadline: Deadline,
     ) -> Receipt {
-        let wait = deadline.wait_budget(&*self.env.clock);
-        let is_complete = |coverage: &Coverage| awaited.are_all_complete(coverage);
-        let required_vector = self.engine.receipt_vector(partition, vector.clone());
-        let regions = self.replicas.wait_coverage(partition, &required_vector, &is_complete, wait).await;
+        let wait = deadline.remaining_wait_time(&*self.env.clock);
+        let is_complete = |coverage: &Coverage| awaited.have_all_applied_revocation(coverage);
+        let required_vector = self.engine.normalize_receipt_vector(partition, vector.clone());
+        let regions =
+            self.replica_client.wait_coverage(partition, &required_vector, &is_complete, wait).await;
         Receipt { regions, token: CausalToken::encode(partition, vector) }
     }
 
@@ -151,14 +156,16 @@ impl Coordinator {
     /// is still valid. This happens when replication skips a write that no node stores anymore.
     fn is_revocation_lost(
         &self,
-        target: Target,
+        target: SessionTarget,
         vector: &VersionVector,
-        progress: &Progress,
+        progress: &RequestProgress,
     ) -> Attempt<bool> {
-        if self.engine.count_missing(target.partition, vector) > 0 {
+        if self.engine.count_missing_entries(target.partition, vector) > 0 {
             return Ok(false);
         }
-        let Some(state) = progress.loaded_records.state(&self.engine, target.key)? else { return Ok(false) };
+        let Some(state) = progress.loaded_records.try_get_encoded_state(&self.engine, target.key)? else {
+            return Ok(false);
+        };
         let view = SessionView::open(&state, &self.decode_limits)?;
         Ok(view.liveness(self.engine.trusted_wall_ms()?) == Liveness::Live)
     }
@@ -210,7 +217,10 @@ mod tests {
         let region = |complete| RegionCoverage { holding: 2, replicas: 3, complete };
         let regions = Coverage::from([("eu".to_owned(), region(true)), ("us".to_owned(), region(false))]);
         let awaits = |names: &[&str]| AwaitedRegions(names.iter().map(|name| (*name).to_owned()).collect());
-        assert!(awaits(&["eu"]).are_all_complete(&regions) && awaits(&[]).are_all_complete(&regions));
-        assert!(!awaits(&["eu", "us"]).are_all_complete(&regions));
+        assert!(
+            awaits(&["eu"]).have_all_applied_revocation(&regions)
+                && awaits(&[]).have_all_applied_revocation(&regions)
+        );
+        assert!(!awaits(&["eu", "us"]).have_all_applied_revocation(&regions));
     }
 }

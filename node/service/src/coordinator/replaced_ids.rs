@@ -5,30 +5,37 @@ use sojourn_model::command::Command;
 use sojourn_model::session::{Register, Rotation, SessionView};
 use sojourn_storage::engine::ExecuteOptions;
 
-use super::validity::{AccessKind, check_id};
-use super::{Coordinator, Deadline, Denial, Operation, RequestContext, RevokeSession, Target, Wait};
+use super::validity::{AccessKind, check_presented_id};
+use super::{
+    Coordinator, Deadline, DenialReason, RequestContext, RevokeSession, SessionOperation, SessionTarget,
+    WaitReason,
+};
 
 impl Coordinator {
     /// Fails if the presented session ID never belonged to the session, or if a rotation has replaced it and
     /// its grace period is over. The use of a replaced ID is recorded in the session.
-    pub async fn check_id(
+    pub async fn check_session_id(
         &self,
         ids: &Register<Rotation>,
-        target: Target,
+        target: SessionTarget,
         now_ms: u64,
     ) -> Result<(), Failure> {
-        let Err(denial) = check_id(ids, AccessKind::Write(target.shown), now_ms) else { return Ok(()) };
-        if matches!(denial, Denial::ReplacedId { .. }) {
-            self.record_replay(target).await;
+        let Err(denial) = check_presented_id(ids, AccessKind::Write(target.shown), now_ms) else {
+            return Ok(());
+        };
+        if matches!(denial, DenialReason::ReplacedId { .. }) {
+            self.record_replaced_id_use(target).await;
         }
         Err(denial.to_failure(now_ms))
     }
 
     /// Records that a client used a session ID that a rotation has replaced. Always updates the metrics.
     /// Writes to the session only if this node has not recently recorded such a use.
-    pub(super) async fn record_replay(&self, target: Target) {
+    pub(super) async fn record_replaced_id_use(&self, target: SessionTarget) {
         self.counters.add_replay();
-        if !self.router.serves_partition(target.partition) || !self.should_record_replay(target).await {
+        if !self.router.serves_partition(target.partition)
+            || !self.should_record_replaced_id_use(target).await
+        {
             return;
         }
         let options = ExecuteOptions { shown: target.shown, ..ExecuteOptions::default() };
@@ -45,10 +52,10 @@ impl Coordinator {
     ///
     /// # Errors
     /// The write failed, so the session may still be valid.
-    pub async fn revoke_after_replay(
+    pub async fn revoke_after_replaced_id_use(
         &self,
         namespace: &str,
-        target: Target,
+        target: SessionTarget,
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let Some(record) = self.engine.read(target.key).await? else { return Ok(()) };
@@ -57,29 +64,29 @@ impl Coordinator {
             return Ok(());
         }
         // The presented ID would be rejected as replaced, so the revocation uses the session's current ID.
-        let target = Target { shown: view.rotations().current_secret(), ..target };
+        let target = SessionTarget { shown: view.rotations().current_secret(), ..target };
         let revoke = RevokeSession { reason: "replaced_id".to_owned(), ..RevokeSession::default() };
-        let context = RequestContext { namespace, target, operation: &Operation::Revoke(revoke) };
-        self.resume(context, Wait::Admission, deadline).await.map(drop)
+        let context = RequestContext { namespace, target, operation: &SessionOperation::Revoke(revoke) };
+        self.resume_request(context, WaitReason::Admission, deadline).await.map(drop)
     }
 
-    async fn should_record_replay(&self, target: Target) -> bool {
+    async fn should_record_replaced_id_use(&self, target: SessionTarget) -> bool {
         let Ok(now_ms) = self.engine.trusted_wall_ms() else { return false };
         let Ok(Some(record)) = self.engine.read(target.key).await else { return false };
         SessionView::open(&record.state, &self.decode_limits)
-            .is_ok_and(|view| view.replays().may_record(self.router.local_replica(), now_ms))
+            .is_ok_and(|view| view.replays().may_record_attempt(self.router.local_replica(), now_ms))
     }
 }
 
 impl Coordinator {
-    #[deprecated(note = "renamed to `revoke_after_replay`")]
+    #[deprecated(note = "renamed to `revoke_after_replaced_id_use`")]
     #[doc(hidden)]
     pub async fn end_by_replaced_id(
         &self,
         namespace: &str,
-        target: Target,
+        target: SessionTarget,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        self.revoke_after_replay(namespace, target, deadline).await
+        self.revoke_after_replaced_id_use(namespace, target, deadline).await
     }
 }

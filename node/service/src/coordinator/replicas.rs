@@ -9,7 +9,7 @@ use sojourn_replication::{AckShortfall, Consistency, Coverage, PeerRecord, ReadS
 
 /// The replication operations that the coordinator needs. The simulator provides its own implementation.
 #[async_trait]
-pub trait Replicas: Send + Sync + 'static {
+pub trait ReplicaClient: Send + Sync + 'static {
     /// Waits until as many replicas as `level` requires have synced a write from this node to disk.
     async fn wait_acks(
         &self,
@@ -46,7 +46,7 @@ pub trait Replicas: Send + Sync + 'static {
 }
 
 #[async_trait]
-impl Replicas for Replication {
+impl ReplicaClient for Replication {
     async fn wait_acks(
         &self,
         partition: Partition,
@@ -54,7 +54,7 @@ impl Replicas for Replication {
         level: Consistency,
         timeout: Duration,
     ) -> Result<(), AckShortfall> {
-        Self::wait_acks(self, partition, dot, level, timeout).await
+        Self::wait_for_confirmations(self, partition, dot, level, timeout).await
     }
 
     async fn fetch(
@@ -63,11 +63,11 @@ impl Replicas for Replication {
         level: Consistency,
         timeout: Duration,
     ) -> Result<Vec<PeerRecord>, ReadShortfall> {
-        Self::fetch(self, key, level, timeout).await
+        Self::fetch_from_quorum(self, key, level, timeout).await
     }
 
     fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
-        Self::coverage(self, partition, vector)
+        Self::replica_coverage(self, partition, vector)
     }
 
     async fn wait_coverage(
@@ -77,10 +77,14 @@ impl Replicas for Replication {
         is_wanted: &(dyn for<'a> Fn(&'a Coverage) -> bool + Sync),
         timeout: Duration,
     ) -> Coverage {
-        Self::wait_coverage(self, partition, vector, is_wanted, timeout).await
+        Self::wait_for_replica_coverage(self, partition, vector, is_wanted, timeout).await
     }
 
     fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
         Self::fresh_as_of(self, partition)
     }
 }
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::ReplicaClient as Replicas;

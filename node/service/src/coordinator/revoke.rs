@@ -8,11 +8,11 @@ use sojourn_model::command::Command;
 use sojourn_model::session::SessionView;
 
 use super::attempt::catch_failure;
-use super::validation::check_reason;
-use super::write::{PriorState, WritePlan, get_or_create_plan};
+use super::validation::check_revocation_reason;
+use super::write::{StateBeforeWrite, WritePlan, get_or_create_plan};
 use super::{
-    Attempt, CausalToken, Coordinator, Progress, Receipt, ReceiptWait, RequestContext, ResolvedWriteOptions,
-    Wait, WriteOptions,
+    Attempt, CausalToken, Coordinator, Receipt, ReceiptWait, RequestContext, RequestProgress,
+    ResolvedWriteOptions, WaitReason, WriteOptions,
 };
 
 /// A request to revoke a session permanently.
@@ -41,21 +41,21 @@ pub struct RevokeResult {
 }
 
 impl Coordinator {
-    pub(super) fn revoke<'a>(
+    pub(super) fn try_revoke_session<'a>(
         &self,
         context: RequestContext<'a>,
         request: &'a RevokeSession,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
     ) -> Attempt<RevokeResult> {
         progress.require_admission()?;
         let partition = context.target.partition;
-        let plan = get_or_create_plan(plan, || self.plan_revoke(context, request, progress))?;
+        let plan = get_or_create_plan(plan, || self.plan_revocation(context, request, progress))?;
         let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
         let awaited_regions = || self.awaited_regions_unchecked(&request.wait, partition);
-        let receipt = progress
-            .receipt
-            .get_or_wait(|| Wait::Receipt(partition, committed.receipt_vector(), awaited_regions()))?;
+        let receipt = progress.receipt_result.get_or_wait(|| {
+            WaitReason::RevocationReceipt(partition, committed.receipt_vector(), awaited_regions())
+        })?;
         let view = SessionView::open(&committed.state, &self.decode_limits)?;
         let (revoked_at_ms, reason) = view.revocation().map_or_else(Default::default, |revocation| {
             (revocation.stamp.wall_ms(), revocation.reason.to_string())
@@ -64,43 +64,44 @@ impl Coordinator {
         Ok(RevokeResult { revoked_at_ms, reason, causal_token, receipt: receipt.clone() })
     }
 
-    fn plan_revoke<'a>(
+    fn plan_revocation<'a>(
         &self,
         context: RequestContext<'_>,
         request: &RevokeSession,
-        progress: &Progress,
+        progress: &RequestProgress,
     ) -> Attempt<WritePlan<'a>> {
         let target = context.target;
-        check_reason(&request.reason)?;
+        check_revocation_reason(&request.reason)?;
         // Reject an invalid list of regions before anything is written.
         self.resolve_awaited_regions(request.wait.clone(), target.partition)?;
-        let mut options = request.options.clone();
+        let mut client_options = request.options.clone();
         // An unreadable policy must not prevent a logout, unless the write needs the policy's defaults.
-        let checked = match catch_failure(self.directory.policy(context.namespace, &progress.loaded_records))?
-        {
+        let checked = match catch_failure(
+            self.global_records.try_get_policy(context.namespace, &progress.loaded_records),
+        )? {
             Ok(effective) => {
-                options = options.with_policy_defaults(&effective.policy);
-                catch_failure(self.check_writable(
+                client_options = client_options.with_policy_defaults(&effective.policy);
+                catch_failure(self.check_session_writable(
                     target,
-                    &options.causal_token,
+                    &client_options.causal_token,
                     &effective.policy,
                     progress,
                 ))?
             }
-            Err(failure) if options.needs_policy() => return Err(failure.into()),
+            Err(failure) if client_options.needs_policy_defaults() => return Err(failure.into()),
             Err(failure) => Err(failure),
         };
-        let prior_state = match checked {
-            Ok(prior_state) => prior_state,
+        let state_before_write = match checked {
+            Ok(state_before_write) => state_before_write,
             Err(failure) if failure.reason() == Reason::SessionRotated => return Err(failure.into()),
             // Revoke the session anyway if it was already revoked through its principal, or if its validity
             // cannot be determined.
-            Err(_) => PriorState::default(),
+            Err(_) => StateBeforeWrite::default(),
         };
         let command = Cow::Owned(Command::Revoke { reason: request.reason.as_str().into() });
         let resolved_options =
-            ResolvedWriteOptions { options, needs_receipt: true, ..ResolvedWriteOptions::default() };
-        Ok(WritePlan { target, command, resolved_options, device: "", prior_state })
+            ResolvedWriteOptions { client_options, needs_receipt: true, ..ResolvedWriteOptions::default() };
+        Ok(WritePlan { target, command, resolved_options, device_name: "", state_before_write })
     }
 }
 

@@ -10,12 +10,13 @@ use sojourn_model::session::{SecretHash, SessionView};
 use super::attempt::catch_failure;
 use super::write::{WritePlan, get_or_create_plan};
 use super::{
-    Attempt, Coordinator, Progress, RequestContext, SessionChanges, Target, Wait, WriteOptions, WriteResult,
+    Attempt, Coordinator, RequestContext, RequestProgress, SessionChanges, SessionTarget, WaitReason,
+    WriteOptions, WriteResult,
 };
 
 /// The default time for which the old session ID stays valid after a rotation, in milliseconds. Not used if
 /// the rotation includes a login.
-const GRACE_MS_DEFAULT: u64 = 30_000;
+const ROTATION_GRACE_MS_DEFAULT: u64 = 30_000;
 
 /// A request to replace a session's ID while keeping its content.
 #[derive(Clone)]
@@ -33,23 +34,23 @@ pub struct RotateSession {
     pub return_session: bool,
     /// Whether to revoke the session if the presented ID was already replaced, which suggests that the ID was
     /// stolen.
-    pub revoke_if_replaced: bool,
+    pub revoke_if_id_replaced: bool,
     /// The write's consistency level, durability, idempotency key and causal token.
     pub options: WriteOptions,
 }
 
 impl Coordinator {
-    pub(super) fn rotate<'a>(
+    pub(super) fn try_rotate_session_id<'a>(
         &self,
         context: RequestContext<'a>,
         request: &'a RotateSession,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
     ) -> Attempt<WriteResult> {
         progress.require_admission()?;
         let rotated =
-            RequestContext { target: Target { shown: request.new_id, ..context.target }, ..context };
-        let plan = get_or_create_plan(plan, || self.plan_rotate(context, rotated, request, progress))?;
+            RequestContext { target: SessionTarget { shown: request.new_id, ..context.target }, ..context };
+        let plan = get_or_create_plan(plan, || self.plan_rotation(context, rotated, request, progress))?;
         let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
         // For a known idempotency key, the engine returns the original write's reply. Any other reply means
         // that the key was reused.
@@ -61,18 +62,20 @@ impl Coordinator {
         self.build_write_result(rotated, committed, request.return_session, progress)
     }
 
-    fn plan_rotate<'a>(
+    fn plan_rotation<'a>(
         &self,
         context: RequestContext<'_>,
         rotated: RequestContext<'_>,
         request: &'a RotateSession,
-        progress: &Progress,
+        progress: &RequestProgress,
     ) -> Attempt<WritePlan<'a>> {
         let RotateSession { changes: SessionChanges { changes, device }, options, .. } = request;
         let grace_ms = resolve_grace_ms(request.grace_ms, changes.set_auth.is_some())?;
         // The client may be retrying a rotation that another node has applied. Then the old ID is not a replay.
-        Self::require_causal_token(&options.causal_token, context.target, progress)?;
-        progress.lookup.get_or_wait(|| Wait::Lookup(context.target, options.causal_token.clone()))?;
+        Self::require_causal_token_writes(&options.causal_token, context.target, progress)?;
+        progress
+            .replica_lookup_result
+            .get_or_wait(|| WaitReason::ReplicaLookup(context.target, options.causal_token.clone()))?;
         let context = if self.is_current_id(rotated.target, progress)? { rotated } else { context };
         let update = Update { changes: changes.clone(), touch: request.touch, ..Update::default() };
         let command = Command::Rotate(Rotate { secret: request.new_id, grace_ms, update });
@@ -80,8 +83,10 @@ impl Coordinator {
     }
 
     /// Returns whether the ID in `target` is already the session's current ID.
-    fn is_current_id(&self, target: Target, progress: &Progress) -> Attempt<bool> {
-        let Ok(Some(state)) = catch_failure(progress.loaded_records.state(&self.engine, target.key))? else {
+    fn is_current_id(&self, target: SessionTarget, progress: &RequestProgress) -> Attempt<bool> {
+        let Ok(Some(state)) =
+            catch_failure(progress.loaded_records.try_get_encoded_state(&self.engine, target.key))?
+        else {
             return Ok(false);
         };
         Ok(SessionView::open(&state, &self.decode_limits)?.rotations().current_secret() == target.shown)
@@ -94,7 +99,7 @@ impl Coordinator {
 fn resolve_grace_ms(requested_ms: Option<u64>, is_login: bool) -> Result<u64, Failure> {
     match requested_ms {
         None if is_login => Ok(0),
-        None => Ok(GRACE_MS_DEFAULT),
+        None => Ok(ROTATION_GRACE_MS_DEFAULT),
         Some(0) => Ok(0),
         Some(_) if is_login => {
             Err(Failure::invalid_field("grace_ms", "unset or 0 when changes.set_auth is set"))

@@ -23,7 +23,7 @@ pub struct Router {
     local_replica: ReplicaId,
     region: String,
     /// The partitions that this node serves, cached with the membership from which they were computed.
-    served_cache: RwLock<Option<(Arc<Membership>, ServedPartitions)>>,
+    served_partitions_cache: RwLock<Option<(Arc<Membership>, ServedPartitions)>>,
 }
 
 /// A flag for each partition that says whether this node serves it.
@@ -40,7 +40,7 @@ impl Router {
     /// Creates a router for the node `local_replica` in `region`, which follows changes to `membership`.
     #[must_use]
     pub fn new(membership: MembershipWatch, local_replica: ReplicaId, region: String) -> Self {
-        Self { membership, local_replica, region, served_cache: RwLock::default() }
+        Self { membership, local_replica, region, served_partitions_cache: RwLock::default() }
     }
 
     /// Returns this node's replica ID.
@@ -87,7 +87,7 @@ impl Router {
     /// Returns the partitions that this node serves, recomputing them only if the membership has changed.
     fn served_partitions(&self) -> ServedPartitions {
         let membership = self.membership.borrow();
-        if let Some((cached_membership, served)) = &*self.served_cache.read()
+        if let Some((cached_membership, served)) = &*self.served_partitions_cache.read()
             && Arc::ptr_eq(cached_membership, &membership)
         {
             return served.clone();
@@ -97,7 +97,7 @@ impl Router {
         let is_served = replicas_by_partition.map(|regions| {
             regions.get(&self.region).is_some_and(|local| local.contains(&self.local_replica))
         });
-        self.served_cache
+        self.served_partitions_cache
             .write()
             .insert((Arc::clone(&membership), ServedPartitions(is_served.collect())))
             .1
@@ -136,7 +136,7 @@ impl Router {
 
     /// Returns a handle for watching membership changes.
     #[must_use]
-    pub fn watch(&self) -> MembershipWatch {
+    pub fn membership_watch(&self) -> MembershipWatch {
         self.membership.clone()
     }
 }
@@ -174,5 +174,13 @@ impl Router {
     #[doc(hidden)]
     pub fn others(&self) -> Vec<ReplicaId> {
         self.other_serving_nodes()
+    }
+}
+
+impl Router {
+    #[deprecated(note = "renamed to `membership_watch`")]
+    #[doc(hidden)]
+    pub fn watch(&self) -> MembershipWatch {
+        self.membership_watch()
     }
 }

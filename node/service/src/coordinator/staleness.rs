@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sojourn_base::status::{Failure, Reason};
 
-use super::{Coordinator, ReadOptions, Target};
+use super::{Coordinator, ReadOptions, SessionTarget};
 
 /// For each region, the monotonic time up to which this node has that region's writes. `None` means unknown.
 type FreshnessByRegion = BTreeMap<String, Option<Duration>>;
@@ -21,18 +21,18 @@ pub struct RegionStaleness {
 }
 
 /// A snapshot, taken before a read, of how up to date this node is with each region's writes.
-pub(super) struct Freshness {
-    session_partition: FreshnessByRegion,
+pub(super) struct FreshnessSnapshot {
+    session_partition_freshness: FreshnessByRegion,
     /// How up to date this node is in the global partition. It affects the revocation lag because global
     /// logouts are stored there.
-    global_partition: FreshnessByRegion,
-    staleness_ms_max: Option<u64>,
+    global_partition_freshness: FreshnessByRegion,
+    revocation_lag_ms_max: Option<u64>,
 }
 
 impl ReadOptions {
     /// Returns whether the read needs to know how far this node is behind on revocations, either to enforce a
     /// limit or to report it.
-    pub(super) fn needs_staleness(&self) -> bool {
+    pub(super) fn needs_revocation_lag(&self) -> bool {
         self.revocations_staleness_ms_max.is_some() || self.report_revocations_staleness
     }
 }
@@ -40,11 +40,15 @@ impl ReadOptions {
 impl Coordinator {
     /// Takes a snapshot of how up to date this node is with each region. Must be called before the session
     /// and its principal are read, so that the snapshot does not overstate their freshness.
-    pub(super) fn capture_freshness(&self, options: &ReadOptions, target: Target) -> Freshness {
-        Freshness {
-            session_partition: self.replicas.fresh_as_of(target.partition),
-            global_partition: self.replicas.fresh_as_of(self.global_partition()),
-            staleness_ms_max: options.revocations_staleness_ms_max,
+    pub(super) fn capture_freshness(
+        &self,
+        options: &ReadOptions,
+        target: SessionTarget,
+    ) -> FreshnessSnapshot {
+        FreshnessSnapshot {
+            session_partition_freshness: self.replica_client.fresh_as_of(target.partition),
+            global_partition_freshness: self.replica_client.fresh_as_of(self.global_partition()),
+            revocation_lag_ms_max: options.revocations_staleness_ms_max,
         }
     }
 
@@ -52,26 +56,28 @@ impl Coordinator {
     ///
     /// # Errors
     /// The request sets a limit, and some region's lag exceeds it or is unknown.
-    pub(super) fn check_staleness(
+    pub(super) fn check_revocation_lag(
         &self,
-        freshness: &Freshness,
+        freshness: &FreshnessSnapshot,
         has_principal: bool,
     ) -> Result<Vec<RegionStaleness>, Failure> {
-        let lags = freshness.staleness_by_region(has_principal, self.env.clock.monotonic());
-        match freshness.staleness_ms_max {
-            Some(bound_ms) if !is_within_limit(&lags, bound_ms) => Err(too_stale_error(&lags, bound_ms)),
+        let lags = freshness.revocation_lag_by_region(has_principal, self.env.clock.monotonic());
+        match freshness.revocation_lag_ms_max {
+            Some(bound_ms) if !are_lags_within_limit(&lags, bound_ms) => {
+                Err(revocations_too_stale_error(&lags, bound_ms))
+            }
             _ => Ok(lags),
         }
     }
 }
 
-impl Freshness {
-    fn staleness_by_region(&self, has_principal: bool, now: Duration) -> Vec<RegionStaleness> {
-        let mut as_of = self.session_partition.clone();
+impl FreshnessSnapshot {
+    fn revocation_lag_by_region(&self, has_principal: bool, now: Duration) -> Vec<RegionStaleness> {
+        let mut as_of = self.session_partition_freshness.clone();
         // A global logout can also revoke this session, so the older of the two times counts. `None` sorts
         // first, so an unknown time wins.
         if has_principal {
-            for (region, principals) in &self.global_partition {
+            for (region, principals) in &self.global_partition_freshness {
                 let oldest = as_of.entry(region.clone()).or_insert(*principals);
                 *oldest = (*oldest).min(*principals);
             }
@@ -89,11 +95,11 @@ fn ceil_millis(age: Duration) -> u64 {
     u64::try_from(age.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-fn is_within_limit(lags: &[RegionStaleness], bound_ms: u64) -> bool {
+fn are_lags_within_limit(lags: &[RegionStaleness], bound_ms: u64) -> bool {
     lags.iter().all(|lag| lag.staleness_ms.is_some_and(|age_ms| age_ms <= bound_ms))
 }
 
-fn too_stale_error(lags: &[RegionStaleness], bound_ms: u64) -> Failure {
+fn revocations_too_stale_error(lags: &[RegionStaleness], bound_ms: u64) -> Failure {
     let format_age =
         |age_ms: Option<u64>| age_ms.map_or_else(|| "unknown".to_owned(), |age_ms| age_ms.to_string());
     let oldest: Option<Vec<u64>> = lags.iter().map(|lag| lag.staleness_ms).collect();
@@ -120,11 +126,15 @@ mod tests {
         regions.iter().map(as_of).collect()
     }
 
-    fn sample_freshness() -> Freshness {
-        Freshness {
-            session_partition: freshness_by_region(&[("eu", Some(9_999)), ("us", Some(9_500))]),
-            global_partition: freshness_by_region(&[("eu", Some(9_999)), ("us", Some(9_000)), ("ap", None)]),
-            staleness_ms_max: None,
+    fn sample_freshness() -> FreshnessSnapshot {
+        FreshnessSnapshot {
+            session_partition_freshness: freshness_by_region(&[("eu", Some(9_999)), ("us", Some(9_500))]),
+            global_partition_freshness: freshness_by_region(&[
+                ("eu", Some(9_999)),
+                ("us", Some(9_000)),
+                ("ap", None),
+            ]),
+            revocation_lag_ms_max: None,
         }
     }
 
@@ -134,22 +144,22 @@ mod tests {
 
     #[test]
     fn staleness_includes_global_partition_if_logged_in() {
-        let without = sample_freshness().staleness_by_region(false, NOW);
+        let without = sample_freshness().revocation_lag_by_region(false, NOW);
         assert_eq!(lags_by_region(&without), [("eu", Some(1)), ("us", Some(500))]);
-        let with = sample_freshness().staleness_by_region(true, NOW);
+        let with = sample_freshness().revocation_lag_by_region(true, NOW);
         assert_eq!(lags_by_region(&with), [("ap", None), ("eu", Some(1)), ("us", Some(1_000))]);
     }
 
     #[test]
     fn limit_rejects_excessive_or_unknown_lag_and_reports_it() {
-        let lags = sample_freshness().staleness_by_region(false, NOW);
-        assert!(is_within_limit(&lags, 500) && !is_within_limit(&lags, 499));
-        let error = too_stale_error(&lags, 499).into_error();
+        let lags = sample_freshness().revocation_lag_by_region(false, NOW);
+        assert!(are_lags_within_limit(&lags, 500) && !are_lags_within_limit(&lags, 499));
+        let error = revocations_too_stale_error(&lags, 499).into_error();
         let facts = ["staleness_ms", "staleness_ms_max", "regions"].map(|fact| error.metadata[fact].as_str());
         assert_eq!((error.reason.as_str(), facts), ("REVOCATIONS_TOO_STALE", ["500", "499", "eu=1,us=500"]));
-        let unknown = sample_freshness().staleness_by_region(true, NOW);
-        assert!(!is_within_limit(&unknown, u64::MAX));
-        assert_eq!(too_stale_error(&unknown, 9).into_error().metadata["staleness_ms"], "unknown");
+        let unknown = sample_freshness().revocation_lag_by_region(true, NOW);
+        assert!(!are_lags_within_limit(&unknown, u64::MAX));
+        assert_eq!(revocations_too_stale_error(&unknown, 9).into_error().metadata["staleness_ms"], "unknown");
     }
 
     #[test]

@@ -3,23 +3,29 @@
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 
-use super::{Attempt, CausalToken, Coordinator, Deadline, Progress, Target, Wait};
+use super::{Attempt, CausalToken, Coordinator, Deadline, RequestProgress, SessionTarget, WaitReason};
 
 impl Coordinator {
     /// Succeeds once the request has waited for the writes that `token` covers, or immediately if `token` is
     /// empty. Until then, returns `WaitReason::CausalTokenWrites`.
-    pub(super) fn require_causal_token(token: &Bytes, target: Target, progress: &Progress) -> Attempt<()> {
+    pub(super) fn require_causal_token_writes(
+        token: &Bytes,
+        target: SessionTarget,
+        progress: &RequestProgress,
+    ) -> Attempt<()> {
         if !token.is_empty() {
-            progress.causal_token_wait.get_or_wait(|| Wait::CausalToken(target, token.clone()))?;
+            progress
+                .causal_token_wait_result
+                .get_or_wait(|| WaitReason::CausalTokenWrites(target, token.clone()))?;
         }
         Ok(())
     }
 
     /// Waits until this replica has all the writes that a causal token covers.
-    pub(super) async fn wait_for_token(
+    pub(super) async fn wait_for_causal_token_writes(
         &self,
         token: &[u8],
-        target: Target,
+        target: SessionTarget,
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let CausalToken { partition, vector } = CausalToken::decode(token)?;
@@ -28,18 +34,18 @@ impl Coordinator {
         } else if partition == self.global_partition() {
             // The token comes from a write such as a global logout. The key only selects the global
             // partition, so any key in it will do.
-            self.directory.policy_key("")
+            self.global_records.policy_key("")
         } else {
             // A token for another partition covers no write to this session.
             return Ok(());
         };
-        let wait = deadline.wait_budget(&*self.env.clock);
+        let wait = deadline.remaining_wait_time(&*self.env.clock);
         if sojourn_model::injected_bug!(TokenIsIgnored) {
             return Ok(());
         }
         let was_served = self.router.serves_partition(target.partition);
         let arrived =
-            self.shutdown.run_until_cancelled(self.engine.wait_for_writes(&key, &vector, wait)).await;
+            self.shutdown_token.run_until_cancelled(self.engine.wait_for_writes(&key, &vector, wait)).await;
         arrived.and_then(Result::ok).ok_or_else(|| {
             let message = "this replica did not receive the writes in causal_token before the deadline";
             Failure::new(Reason::NotYet, message)

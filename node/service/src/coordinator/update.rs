@@ -6,10 +6,10 @@ use sojourn_model::command::{Changes, Command, Update};
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
-use super::principals::check_device;
+use super::principals::check_device_name;
 use super::write::{WritePlan, get_or_create_plan, login_principal};
 use super::{
-    Attempt, Coordinator, Progress, RequestContext, ResolvedWriteOptions, WriteOptions, WriteResult,
+    Attempt, Coordinator, RequestContext, RequestProgress, ResolvedWriteOptions, WriteOptions, WriteResult,
 };
 
 /// Changes to a session's content, together with the device name for a login.
@@ -28,7 +28,7 @@ pub struct UpdateSession {
     /// attempt borrow it instead of copying it.
     command: Command,
     /// The device name, if the changes include a login. Empty if unknown.
-    pub device: String,
+    pub device_name: String,
     /// Whether the response includes the session.
     pub return_session: bool,
     /// The write's consistency level, durability, idempotency key and causal token.
@@ -39,11 +39,11 @@ impl UpdateSession {
     /// Creates a request that has no device name and does not return the session.
     #[must_use]
     pub fn new(update: Update, options: WriteOptions) -> Self {
-        Self { command: Command::Update(update), device: String::new(), return_session: false, options }
+        Self { command: Command::Update(update), device_name: String::new(), return_session: false, options }
     }
 
     /// Returns the requested changes and their preconditions.
-    pub(crate) fn update(&self) -> Cow<'_, Update> {
+    pub(crate) fn requested_update(&self) -> Cow<'_, Update> {
         match &self.command {
             Command::Update(update) => Cow::Borrowed(update),
             _ => Cow::default(),
@@ -64,12 +64,12 @@ pub struct TouchSession {
 }
 
 impl Coordinator {
-    pub(super) fn update<'a>(
+    pub(super) fn try_update_session<'a>(
         &self,
         context: RequestContext<'a>,
         request: &'a UpdateSession,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
     ) -> Attempt<WriteResult> {
         // Listing a login and reading the session back may both need a wait, so admission must come before
         // the write.
@@ -78,18 +78,18 @@ impl Coordinator {
         }
         let command = Cow::Borrowed(&request.command);
         let plan = get_or_create_plan(plan, || {
-            self.plan_write(context, command, &request.device, &request.options, progress)
+            self.plan_write(context, command, &request.device_name, &request.options, progress)
         })?;
         let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
         self.build_write_result(context, committed, request.return_session, progress)
     }
 
-    pub(super) fn touch<'a>(
+    pub(super) fn try_touch_session<'a>(
         &self,
         context: RequestContext<'a>,
         request: &TouchSession,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
     ) -> Attempt<WriteResult> {
         let command = Cow::Owned(Command::touch(request.idle_timeout_ms, request.exact_deadline));
         let plan =
@@ -103,27 +103,31 @@ impl Coordinator {
         &self,
         context: RequestContext<'_>,
         command: Cow<'a, Command>,
-        device: &'a str,
-        options: &WriteOptions,
-        progress: &Progress,
+        device_name: &'a str,
+        client_options: &WriteOptions,
+        progress: &RequestProgress,
     ) -> Attempt<WritePlan<'a>> {
-        let effective = self.directory.policy(context.namespace, &progress.loaded_records)?;
-        let options = options.clone().with_policy_defaults(&effective.policy);
-        let waits_after_commit = options.consistency.unwrap_or_default() != Consistency::LocalOne
-            || options.durability.unwrap_or_default() == Durability::Synced;
+        let effective = self.global_records.try_get_policy(context.namespace, &progress.loaded_records)?;
+        let client_options = client_options.clone().with_policy_defaults(&effective.policy);
+        let waits_after_commit = client_options.consistency.unwrap_or_default() != Consistency::LocalOne
+            || client_options.durability.unwrap_or_default() == Durability::Synced;
         // A request that is rejected as overloaded must have changed nothing, so it is admitted before the
         // commit.
         if waits_after_commit {
             progress.require_admission()?;
         }
-        let prior_state =
-            self.check_writable(context.target, &options.causal_token, &effective.policy, progress)?;
-        check_device(device)?;
+        let state_before_write = self.check_session_writable(
+            context.target,
+            &client_options.causal_token,
+            &effective.policy,
+            progress,
+        )?;
+        check_device_name(device_name)?;
         let resolved_options = ResolvedWriteOptions {
-            options,
-            limits: Some(effective.limits.clone()),
+            client_options,
+            session_limits: Some(effective.session_limits.clone()),
             ..ResolvedWriteOptions::default()
         };
-        Ok(WritePlan { target: context.target, command, resolved_options, device, prior_state })
+        Ok(WritePlan { target: context.target, command, resolved_options, device_name, state_before_write })
     }
 }

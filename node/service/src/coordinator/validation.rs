@@ -1,6 +1,6 @@
 //! Validates the namespaces, principal names, revocation reasons and idempotency keys in requests.
 
-use sojourn_base::security::identity::valid_name;
+use sojourn_base::security::identity::is_valid_name;
 use sojourn_base::status::Failure;
 
 /// The maximum length of a principal name, in bytes. It equals the default size limit of a login
@@ -17,7 +17,7 @@ const NAME_FORMAT_DESCRIPTION: &str = "1 to 64 characters from [a-z0-9_.-]";
 /// # Errors
 /// The name is not 1 to 64 characters from `[a-z0-9_.-]`.
 pub fn check_namespace(namespace: &str) -> Result<(), Failure> {
-    if valid_name(namespace) {
+    if is_valid_name(namespace) {
         Ok(())
     } else {
         Err(Failure::invalid_field("namespace", NAME_FORMAT_DESCRIPTION))
@@ -39,8 +39,12 @@ pub fn check_principal(principal: &str) -> Result<(), Failure> {
 ///
 /// # Errors
 /// The reason is not 1 to 64 characters from `[a-z0-9_.-]`.
-pub fn check_reason(reason: &str) -> Result<(), Failure> {
-    if valid_name(reason) { Ok(()) } else { Err(Failure::invalid_field("reason", NAME_FORMAT_DESCRIPTION)) }
+pub fn check_revocation_reason(reason: &str) -> Result<(), Failure> {
+    if is_valid_name(reason) {
+        Ok(())
+    } else {
+        Err(Failure::invalid_field("reason", NAME_FORMAT_DESCRIPTION))
+    }
 }
 
 /// Checks that an idempotency key is not too long.
@@ -49,6 +53,12 @@ pub(super) fn check_idempotency_key(key: &[u8]) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::invalid_field("options.idempotency_key", "at most 64 bytes long").with("actual", key.len()))
+}
+
+#[deprecated(note = "renamed to `check_revocation_reason`")]
+#[doc(hidden)]
+pub fn check_reason(reason: &str) -> Result<(), Failure> {
+    check_revocation_reason(reason)
 }
 
 #[cfg(test)]
@@ -70,10 +80,10 @@ mod tests {
 
     #[test]
     fn validates_namespaces_reasons_and_idempotency_keys() {
-        assert!(check_namespace("shop.eu_1-a").is_ok() && check_reason("logout").is_ok());
+        assert!(check_namespace("shop.eu_1-a").is_ok() && check_revocation_reason("logout").is_ok());
         for bad in ["", "Shop", "a b", &"a".repeat(65)] {
             assert_eq!(check_namespace(bad).unwrap_err().into_error().metadata["field"], "namespace");
-            assert_eq!(check_reason(bad).unwrap_err().into_error().metadata["field"], "reason");
+            assert_eq!(check_revocation_reason(bad).unwrap_err().into_error().metadata["field"], "reason");
         }
         assert!(check_idempotency_key(&[0; 64]).is_ok());
         assert!(check_idempotency_key(&[0; 65]).is_err());

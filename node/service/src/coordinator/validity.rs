@@ -7,9 +7,11 @@ use sojourn_model::session::{
     AuthView, DecodeError, IdVerdict, Key, Liveness, Register, Revocation, Rotation, SecretHash, SessionView,
 };
 
-use super::principals::{Eviction, PrincipalScope};
+use super::principals::{PendingEviction, PrincipalLoadScope};
 use super::progress::LoadedRecords;
-use super::{Attempt, AttemptError, Coordinator, LiveRecord, Progress, Target, Wait};
+use super::{
+    Attempt, AttemptError, Coordinator, LiveSessionRecord, RequestProgress, SessionTarget, WaitReason,
+};
 
 /// The kind of access for which a session's validity is checked.
 #[derive(Clone, Copy)]
@@ -19,11 +21,11 @@ pub(super) enum AccessKind {
     /// A write, with the hash of the session ID that the client presented.
     Write(SecretHash),
     /// An access by session key, for which there is no session ID to check.
-    Inspect,
+    InspectByKey,
 }
 
 /// The result of a validity check: a valid session, or the reason for denying it.
-pub(super) type Validity<'r> = Result<ValidSession<'r>, Denial>;
+pub(super) type ValidityCheckResult<'r> = Result<ValidSession<'r>, DenialReason>;
 
 /// The details that a validity check collects about a valid session.
 pub(super) struct ValidSession<'r> {
@@ -31,7 +33,7 @@ pub(super) struct ValidSession<'r> {
     /// here.
     pub(super) auth: Option<AuthView<'r>>,
     /// Whether a rotation has replaced the presented session ID, and the ID is still within its grace period.
-    id_replaced: bool,
+    is_id_replaced: bool,
     /// When the policy's timeouts expire the session, in milliseconds since the Unix epoch.
     pub(super) policy_expires_at_ms: Option<u64>,
 }
@@ -43,29 +45,29 @@ impl<'r> ValidSession<'r> {
     }
 
     /// Builds the record that a read returns. `view` must be the view that was checked at `now_ms`.
-    pub(super) fn into_record(self, view: SessionView<'r>, now_ms: u64) -> LiveRecord<'r> {
-        LiveRecord {
+    pub(super) fn into_record(self, view: SessionView<'r>, checked_at_ms: u64) -> LiveSessionRecord<'r> {
+        LiveSessionRecord {
             expires_at_ms: view.expires_at_ms().min(self.policy_expires_at_ms.unwrap_or(u64::MAX)),
             view,
             auth: self.auth,
-            id_replaced: self.id_replaced,
-            now_ms,
-            attributes: &[],
-            staleness: Vec::new(),
+            is_id_replaced: self.is_id_replaced,
+            checked_at_ms,
+            selected_attributes: &[],
+            revocation_lags: Vec::new(),
         }
     }
 }
 
 /// The reason why a session is not valid for a request.
-pub enum Denial {
+pub enum DenialReason {
     /// This replica has only part of the session's record.
-    Partial,
+    PartiallyReplicated,
     /// The session has expired, either by its own timeouts or by shorter timeouts in its namespace's policy.
     Expired,
     /// The session was revoked, and its record is a tombstone.
     Revoked(Option<Revocation>),
     /// The session never had the presented ID.
-    UnknownId,
+    UnknownSessionId,
     /// A rotation has replaced the presented ID.
     ReplacedId {
         /// The time of the last rotation, in milliseconds since the Unix epoch.
@@ -74,10 +76,10 @@ pub enum Denial {
     /// A namespace logout has revoked the session.
     NamespaceRevoked,
     /// The session was revoked through its principal's record, for example by a global logout.
-    RevokedByPrincipal(SessionEndCause),
+    RevokedViaPrincipalRecord(SessionEndCause),
     /// The session exceeds its principal's session limit. The eviction must be written before the client
     /// receives the error, or the session would become valid again when a newer session ends.
-    Evicted(Box<Eviction>),
+    OverSessionLimit(Box<PendingEviction>),
 }
 
 impl Coordinator {
@@ -92,8 +94,8 @@ impl Coordinator {
         policy: &Policy,
         now_ms: u64,
         loaded: &LoadedRecords,
-    ) -> Attempt<Validity<'r>> {
-        let valid = match check_record(view, access, policy, now_ms)? {
+    ) -> Attempt<ValidityCheckResult<'r>> {
+        let valid = match check_record_validity(view, access, policy, now_ms)? {
             Ok(valid) => valid,
             denied => return Ok(denied),
         };
@@ -101,21 +103,29 @@ impl Coordinator {
             return Ok(Ok(valid));
         };
         let sessions_max = policy.sessions_max();
-        let locator = self.directory.principal_locator(view.namespace(), auth.principal);
+        let locator = self.global_records.principal_locator(view.namespace(), auth.principal);
         // Only a session limit needs the whole session list. Without one, most principals need no disk read
         // at all.
-        let scope = if sessions_max > 0 { PrincipalScope::Full } else { PrincipalScope::Logouts };
-        let Some(principal) = self.directory.principal(locator, scope, now_ms, loaded)? else {
+        let scope = if sessions_max > 0 { PrincipalLoadScope::Full } else { PrincipalLoadScope::LogoutsOnly };
+        let Some(principal) = self.global_records.try_get_principal(locator, scope, now_ms, loaded)? else {
             return Ok(Ok(valid));
         };
-        Ok(match principal.end_cause_for_epoch(&key, &auth.epoch_seen, sessions_max, now_ms) {
-            None => Ok(valid),
-            Some(SessionEndCause::BySessionsMax) => {
-                let eviction = Eviction::new(locator, principal.evict_excess_sessions(sessions_max, now_ms));
-                Err(Denial::Evicted(Box::new(eviction)))
-            }
-            Some(ended) => Err(Denial::RevokedByPrincipal(ended)),
-        })
+        Ok(
+            match principal.end_cause_given_seen_logouts(
+                &key,
+                &auth.seen_global_logouts,
+                sessions_max,
+                now_ms,
+            ) {
+                None => Ok(valid),
+                Some(SessionEndCause::BySessionsMax) => {
+                    let eviction =
+                        PendingEviction::new(locator, principal.evict_excess_sessions(sessions_max, now_ms));
+                    Err(DenialReason::OverSessionLimit(Box::new(eviction)))
+                }
+                Some(ended) => Err(DenialReason::RevokedViaPrincipalRecord(ended)),
+            },
+        )
     }
 
     /// Returns why the session in `state` is invalid, or `None` if it is valid. Does not check a session ID.
@@ -123,49 +133,57 @@ impl Coordinator {
     /// # Errors
     /// Returns `MustWait` if the session's policy or principal must be loaded, or if an eviction must be
     /// written. Fails if a record cannot be read.
-    pub fn try_find_denial(
+    pub fn try_find_denial_reason(
         &self,
         key: Key,
         state: &Bytes,
         now_ms: u64,
-        progress: &Progress,
-    ) -> Attempt<Option<Denial>> {
+        progress: &RequestProgress,
+    ) -> Attempt<Option<DenialReason>> {
         // The only denial that the driver can record here is an eviction.
-        if progress.denial.is_some() {
-            return Ok(Some(Denial::RevokedByPrincipal(SessionEndCause::BySessionsMax)));
+        if progress.final_denial_error.is_some() {
+            return Ok(Some(DenialReason::RevokedViaPrincipalRecord(SessionEndCause::BySessionsMax)));
         }
         let mut view = SessionView::open(state, &self.decode_limits)?;
         // Principals and policies are not sessions, so neither a policy nor a namespace logout applies to
         // them.
         if self.engine.partition(&key) == self.global_partition() {
-            return Ok((view.liveness(now_ms) != Liveness::Live).then_some(Denial::Expired));
+            return Ok((view.liveness(now_ms) != Liveness::Live).then_some(DenialReason::Expired));
         }
-        let effective = self.directory.policy(view.namespace(), &progress.loaded_records)?;
+        let effective = self.global_records.try_get_policy(view.namespace(), &progress.loaded_records)?;
         match self.check_validity(
             &mut view,
             key,
-            AccessKind::Inspect,
+            AccessKind::InspectByKey,
             &effective.policy,
             now_ms,
             &progress.loaded_records,
         )? {
-            Err(Denial::Evicted(eviction)) => Err(AttemptError::Wait(Wait::Eviction(eviction))),
+            Err(DenialReason::OverSessionLimit(eviction)) => {
+                Err(AttemptError::MustWait(WaitReason::SessionEviction(eviction)))
+            }
             verdict => Ok(verdict.err()),
         }
     }
 
     /// Returns why the session in `state` is invalid, or `None` if it is valid. Unlike
     /// [`Self::try_find_denial_reason`], waits for records to load and for evictions to be written.
-    pub async fn find_denial(&self, key: Key, state: &Bytes, now_ms: u64) -> Result<Option<Denial>, Failure> {
-        self.drive_with_default_deadline(|progress| self.try_find_denial(key, state, now_ms, progress)).await
+    pub async fn find_denial_reason(
+        &self,
+        key: Key,
+        state: &Bytes,
+        now_ms: u64,
+    ) -> Result<Option<DenialReason>, Failure> {
+        self.drive_with_default_deadline(|progress| self.try_find_denial_reason(key, state, now_ms, progress))
+            .await
     }
 
     /// Returns whether the session in `state` is valid.
     ///
     /// # Errors
     /// The session's policy or principal cannot be read.
-    pub async fn is_live(&self, target: Target, state: &Bytes, now_ms: u64) -> Result<bool, Failure> {
-        Ok(self.find_denial(target.key, state, now_ms).await?.is_none())
+    pub async fn is_live(&self, target: SessionTarget, state: &Bytes, now_ms: u64) -> Result<bool, Failure> {
+        Ok(self.find_denial_reason(target.key, state, now_ms).await?.is_none())
     }
 }
 
@@ -173,39 +191,43 @@ impl Coordinator {
 /// [`Coordinator::check_validity`], ignores the principal's logouts and session limit, which the caller must
 /// check.
 #[inline(always)]
-pub(super) fn check_record<'r>(
+pub(super) fn check_record_validity<'r>(
     view: &mut SessionView<'r>,
     access: AccessKind,
     policy: &Policy,
     now_ms: u64,
-) -> Result<Validity<'r>, DecodeError> {
+) -> Result<ValidityCheckResult<'r>, DecodeError> {
     match view.liveness(now_ms) {
         Liveness::Live => {}
         Liveness::Expired
             if sojourn_model::injected_bug!(ExpiredIsUpdated) && matches!(access, AccessKind::Write(_)) => {}
-        Liveness::Expired => return Ok(Err(Denial::Expired)),
-        Liveness::Revoked => return Ok(Err(Denial::revoked(view))),
-        Liveness::Partial => return Ok(Err(Denial::Partial)),
+        Liveness::Expired => return Ok(Err(DenialReason::Expired)),
+        Liveness::Revoked => return Ok(Err(DenialReason::for_revoked_session(view))),
+        Liveness::Partial => return Ok(Err(DenialReason::PartiallyReplicated)),
     }
-    let id_replaced = match check_id(view.rotations(), access, now_ms) {
-        Ok(id_replaced) => id_replaced,
+    let is_id_replaced = match check_presented_id(view.rotations(), access, now_ms) {
+        Ok(is_id_replaced) => is_id_replaced,
         Err(denial) => return Ok(Err(denial)),
     };
 
     let created_ms = view.created().wall_ms();
     if created_ms < policy.ended_before_ms && !sojourn_model::injected_bug!(NamespaceEndIsNotJudged) {
-        return Ok(Err(Denial::NamespaceRevoked));
+        return Ok(Err(DenialReason::NamespaceRevoked));
     }
     let policy_expires_at_ms = policy.tightened_deadline_ms(created_ms, view.last_seen_ms());
     if policy_expires_at_ms.is_some_and(|expiry_ms| now_ms >= expiry_ms) {
-        return Ok(Err(Denial::Expired));
+        return Ok(Err(DenialReason::Expired));
     }
-    Ok(Ok(ValidSession { auth: view.take_login()?, id_replaced, policy_expires_at_ms }))
+    Ok(Ok(ValidSession { auth: view.take_login()?, is_id_replaced, policy_expires_at_ms }))
 }
 
 /// Checks the presented session ID. Returns `true` if the ID has been replaced but is still within its grace
 /// period.
-pub(super) fn check_id(ids: &Register<Rotation>, access: AccessKind, now_ms: u64) -> Result<bool, Denial> {
+pub(super) fn check_presented_id(
+    ids: &Register<Rotation>,
+    access: AccessKind,
+    now_ms: u64,
+) -> Result<bool, DenialReason> {
     let (AccessKind::Read(presented) | AccessKind::Write(presented)) = access else { return Ok(false) };
     match ids.check_id(&presented, now_ms) {
         IdVerdict::Current => Ok(false),
@@ -215,18 +237,20 @@ pub(super) fn check_id(ids: &Register<Rotation>, access: AccessKind, now_ms: u64
         {
             Ok(true)
         }
-        IdVerdict::Replaced => Err(Denial::replaced(ids)),
-        IdVerdict::Unknown => Err(Denial::UnknownId),
+        IdVerdict::Replaced => Err(DenialReason::for_replaced_id(ids)),
+        IdVerdict::Unknown => Err(DenialReason::UnknownSessionId),
     }
 }
 
-impl Denial {
-    pub(super) fn revoked(view: &SessionView<'_>) -> Self {
+impl DenialReason {
+    pub(super) fn for_revoked_session(view: &SessionView<'_>) -> Self {
         Self::Revoked(view.revocation().cloned())
     }
 
-    pub(super) fn replaced(ids: &Register<Rotation>) -> Self {
-        Self::ReplacedId { rotated_at_ms: ids.current().map_or(0, |rotation| rotation.stamp().wall_ms()) }
+    pub(super) fn for_replaced_id(ids: &Register<Rotation>) -> Self {
+        Self::ReplacedId {
+            rotated_at_ms: ids.winning_rotation().map_or(0, |rotation| rotation.stamp().wall_ms()),
+        }
     }
 
     /// Returns the error to send to the client. Some errors include `now_ms` as their `answered_at_ms`
@@ -234,8 +258,8 @@ impl Denial {
     pub fn to_failure(&self, now_ms: u64) -> Failure {
         let revoked = |message| Failure::new(Reason::SessionRevoked, message);
         match self {
-            Self::Partial => Failure::incomplete(),
-            Self::Expired | Self::UnknownId => Failure::not_found(),
+            Self::PartiallyReplicated => Failure::incomplete(),
+            Self::Expired | Self::UnknownSessionId => Failure::not_found(),
             Self::Revoked(None) => revoked("the session was revoked"),
             Self::Revoked(Some(revocation)) => revoked("the session was revoked")
                 .with("revoked_at_ms", revocation.stamp.wall_ms())
@@ -246,8 +270,8 @@ impl Denial {
             }
             Self::NamespaceRevoked => revoked("all sessions in the namespace were revoked")
                 .with(REVOKE_REASON_KEY, REVOKE_REASON_NAMESPACE),
-            Self::RevokedByPrincipal(ended) => revoked_by_principal_error(ended),
-            Self::Evicted(_) => revoked_by_principal_error(&SessionEndCause::BySessionsMax),
+            Self::RevokedViaPrincipalRecord(ended) => revoked_by_principal_error(ended),
+            Self::OverSessionLimit(_) => revoked_by_principal_error(&SessionEndCause::BySessionsMax),
         }
     }
 }

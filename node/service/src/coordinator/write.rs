@@ -12,11 +12,11 @@ use sojourn_storage::engine::Committed;
 
 use super::attempt::catch_failure;
 use super::denial::DenialHandler;
-use super::principals::{Listing, PendingLogin};
+use super::principals::{PendingLogin, SessionListEntryId};
 use super::validity::AccessKind;
 use super::{
-    Attempt, AttemptError, CausalToken, Coordinator, Denial, LiveSession, Progress, RequestContext,
-    ResolvedWriteOptions, Target, Wait,
+    Attempt, AttemptError, CausalToken, Coordinator, DenialReason, LiveSession, RequestContext,
+    RequestProgress, ResolvedWriteOptions, SessionTarget, WaitReason,
 };
 
 /// The result of a write to a session.
@@ -36,18 +36,18 @@ pub struct WriteResult {
 /// A write that has passed its validity checks. The request's later attempts reuse the plan instead of
 /// checking again, because the write itself changes the state that was checked.
 pub(super) struct WritePlan<'a> {
-    pub(super) target: Target,
+    pub(super) target: SessionTarget,
     pub(super) command: Cow<'a, Command>,
     pub(super) resolved_options: ResolvedWriteOptions,
     /// The device name, if the command includes a login. Empty if unknown.
-    pub(super) device: &'a str,
-    pub(super) prior_state: PriorState,
+    pub(super) device_name: &'a str,
+    pub(super) state_before_write: StateBeforeWrite,
 }
 
 /// The session's principal and absolute deadline before a write. A login or revocation needs them to update
 /// the principals' session lists.
 #[derive(Default)]
-pub(super) struct PriorState {
+pub(super) struct StateBeforeWrite {
     /// The principal that was logged in before the write. Always `None` on the fast path: it never changes a
     /// login, so it skips copying the name.
     pub(super) principal: Option<String>,
@@ -68,23 +68,23 @@ pub(super) fn get_or_create_plan<'p, 'a>(
 
 impl Coordinator {
     /// Checks that a session is valid for a write, and returns its current principal and absolute deadline.
-    pub(super) fn check_writable(
+    pub(super) fn check_session_writable(
         &self,
-        target: Target,
+        target: SessionTarget,
         causal_token: &Bytes,
         policy: &Policy,
-        progress: &Progress,
-    ) -> Attempt<PriorState> {
+        progress: &RequestProgress,
+    ) -> Attempt<StateBeforeWrite> {
         // The presented ID may come from a rotation that has not arrived yet.
-        Self::require_causal_token(causal_token, target, progress)?;
+        Self::require_causal_token_writes(causal_token, target, progress)?;
         let denials = DenialHandler { target, causal_token, progress };
         denials.check_earlier_denial()?;
-        let now_ms = self.now_ms(progress)?;
+        let now_ms = self.trusted_now_ms(progress)?;
         let state = progress
             .loaded_records
-            .state(&self.engine, target.key)
+            .try_get_encoded_state(&self.engine, target.key)
             .map_err(|error| denials.handle_read_error(error))?;
-        let state = state.ok_or_else(|| denials.not_found())?;
+        let state = state.ok_or_else(|| denials.handle_not_found())?;
         let mut view = SessionView::open(&state, &self.decode_limits)?;
         let access = AccessKind::Write(target.shown);
         let valid = match self.check_validity(
@@ -98,21 +98,21 @@ impl Coordinator {
             Ok(valid) => valid,
             // Leave these cases to the engine, which rejects the write unless it is a retry of one that
             // was already applied.
-            Err(Denial::Revoked(_)) => return Ok(PriorState::default()),
-            Err(Denial::Partial) if progress.record_completion.is_finished() => {
-                return Ok(PriorState::default());
+            Err(DenialReason::Revoked(_)) => return Ok(StateBeforeWrite::default()),
+            Err(DenialReason::PartiallyReplicated) if progress.partial_record_fetch_result.is_finished() => {
+                return Ok(StateBeforeWrite::default());
             }
-            Err(denial) => return Err(denials.deny(denial, now_ms)),
+            Err(denial) => return Err(denials.handle_denial(denial, now_ms)),
         };
         // Principal records expire, so a session without an absolute timeout must be listed again in each new
         // period.
         if let Some(principal) = valid.principal().filter(|_| period::needs_relisting(&view, now_ms)) {
-            let listing = || Listing::new(view.namespace(), principal, target.key);
-            progress.listing_renewal.get_or_wait(|| Wait::ListingRenewal(listing()))?;
+            let listing = || SessionListEntryId::new(view.namespace(), principal, target.key);
+            progress.list_renewal_result.get_or_wait(|| WaitReason::SessionListRenewal(listing()))?;
         }
         let auth = valid.auth.as_ref().filter(|_| progress.is_admitted);
         let principal = auth.map(|auth| auth.principal.to_owned());
-        Ok(PriorState { principal, absolute_deadline_ms: view.absolute_deadline_ms() })
+        Ok(StateBeforeWrite { principal, absolute_deadline_ms: view.absolute_deadline_ms() })
     }
 
     /// Commits a plan, and updates the session lists of the principals that it logs in or out.
@@ -120,27 +120,28 @@ impl Coordinator {
         &self,
         namespace: &str,
         plan: &mut WritePlan<'_>,
-        progress: &'p mut Progress,
-    ) -> Attempt<(&'p Committed, &'p Progress)> {
+        progress: &'p mut RequestProgress,
+    ) -> Attempt<(&'p Committed, &'p RequestProgress)> {
         let target = plan.target;
         if login_principal(&plan.command).is_some() {
             // Write the list entry first, so that a crash cannot leave a valid session missing from the list.
-            let epoch_seen =
-                progress.login.get_or_wait(|| Wait::Login(PendingLogin::new(namespace, plan)))?;
+            let epoch_seen = progress
+                .list_addition_result
+                .get_or_wait(|| WaitReason::SessionListAddition(PendingLogin::new(namespace, plan)))?;
             if let Some(auth) =
-                changes_mut(plan.command.to_mut()).and_then(|changes| changes.set_auth.as_mut())
+                command_changes_mut(plan.command.to_mut()).and_then(|changes| changes.set_auth.as_mut())
             {
                 auth.epoch_seen.clone_from(epoch_seen);
             }
         }
-        let committed = self.commit(target, &plan.command, &plan.resolved_options, progress);
+        let committed = self.try_commit_command(target, &plan.command, &plan.resolved_options, progress);
         let progress = &*progress;
         // Hold back a failure until the list entry of a rejected login has been removed.
         let result = catch_failure(
             committed.and_then(|()| Self::require_acknowledgment(target, &plan.resolved_options, progress)),
         )?;
 
-        let previous_principal = plan.prior_state.principal.as_deref();
+        let previous_principal = plan.state_before_write.principal.as_deref();
         let new_principal =
             login_principal(&plan.command).filter(|new_principal| previous_principal != Some(new_principal));
         let principal_to_remove = match &result {
@@ -152,9 +153,9 @@ impl Coordinator {
             _ => None,
         };
         if let Some(principal) = principal_to_remove.filter(|principal| !principal.is_empty()) {
-            progress
-                .listing_removal
-                .get_or_wait(|| Wait::ListingRemoval(Listing::new(namespace, principal, target.key)))?;
+            progress.list_removal_result.get_or_wait(|| {
+                WaitReason::SessionListRemoval(SessionListEntryId::new(namespace, principal, target.key))
+            })?;
         }
         Ok((result?, progress))
     }
@@ -166,13 +167,13 @@ impl Coordinator {
         context: RequestContext<'_>,
         committed: &Committed,
         return_session: bool,
-        progress: &Progress,
+        progress: &RequestProgress,
     ) -> Attempt<WriteResult> {
         let causal_token = CausalToken::encode(context.target.partition, &committed.vector);
         let mut written = WriteResult { causal_token, ..WriteResult::default() };
         if return_session {
             let session = catch_failure(self.read_session_after_write(context, &committed.state, progress))?;
-            written.session = Some(session.map_err(read_back_error)?);
+            written.session = Some(session.map_err(read_after_write_error)?);
         }
         if let Ok(view) = SessionView::open(&committed.state, &self.decode_limits) {
             written.expires_at_ms = view.expires_at_ms();
@@ -185,19 +186,19 @@ impl Coordinator {
         &self,
         context: RequestContext<'_>,
         state: &Bytes,
-        progress: &Progress,
+        progress: &RequestProgress,
     ) -> Attempt<LiveSession> {
         let target = context.target;
         let denials = DenialHandler { target, causal_token: &Bytes::new(), progress };
         denials.check_earlier_denial()?;
-        let policy = &self.directory.policy(context.namespace, &progress.loaded_records)?.policy;
-        let now_ms = self.now_ms(progress)?;
+        let policy = &self.global_records.try_get_policy(context.namespace, &progress.loaded_records)?.policy;
+        let now_ms = self.trusted_now_ms(progress)?;
         let mut view = SessionView::open(state, &self.decode_limits)?;
         let access = AccessKind::Read(target.shown);
         match self.check_validity(&mut view, target.key, access, policy, now_ms, &progress.loaded_records)? {
             Ok(valid) => Ok(valid.into_record(view, now_ms).into_session()?),
-            Err(denial @ (Denial::ReplacedId { .. } | Denial::Evicted(_))) => {
-                Err(denials.deny(denial, now_ms))
+            Err(denial @ (DenialReason::ReplacedId { .. } | DenialReason::OverSessionLimit(_))) => {
+                Err(denials.handle_denial(denial, now_ms))
             }
             // Skip the lookup: `state` is the result of this write, and no other replica can change it.
             Err(denial) => Err(AttemptError::Failed(denial.to_failure(now_ms))),
@@ -217,7 +218,7 @@ pub(super) fn login_principal(command: &Command) -> Option<&str> {
     changes.set_auth.as_ref().map(|auth| &*auth.principal)
 }
 
-fn changes_mut(command: &mut Command) -> Option<&mut Changes> {
+fn command_changes_mut(command: &mut Command) -> Option<&mut Changes> {
     match command {
         Command::Create(create) => Some(&mut create.changes),
         Command::Update(update) => Some(&mut update.changes),
@@ -228,7 +229,7 @@ fn changes_mut(command: &mut Command) -> Option<&mut Changes> {
 
 /// Converts an error that occurred while reading a session after a write. A retryable error becomes a
 /// timeout, because a client that retried would apply the write twice.
-fn read_back_error(failure: Failure) -> Failure {
+fn read_after_write_error(failure: Failure) -> Failure {
     if failure.reason().retry_after_ms() == 0 {
         return failure;
     }

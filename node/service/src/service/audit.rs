@@ -6,16 +6,16 @@ use sojourn_base::status::Failure;
 use sojourn_base::telemetry::Method;
 
 use super::permit::method_path_and_role;
-use super::{Permit, Request, Response, Service};
+use super::{Permit, Service, SessionRequest, SessionResponse};
 use crate::audit::Entry;
 use crate::coordinator::Deadline;
 
 /// Returns whether a request is written to the audit log. Creations, rotations and revocations always are. An
 /// update is audited only if it is a login or a logout.
-pub(super) fn is_audited(request: &Request) -> bool {
+pub(super) fn is_audited(request: &SessionRequest) -> bool {
     match request.method() {
         Method::Create | Method::Rotate | Method::Revoke => true,
-        Method::Update => request.login_change().is_some(),
+        Method::Update => request.new_logged_in_state().is_some(),
         Method::Get | Method::BatchGet | Method::Touch | Method::Receipt => false,
     }
 }
@@ -23,14 +23,14 @@ pub(super) fn is_audited(request: &Request) -> bool {
 impl Service {
     /// Runs a request that does not address a single session, such as a policy change or a global logout. The
     /// request gets an in-flight slot and a deadline, and is audited if its method requires it.
-    pub async fn execute<T, Work: Future<Output = Result<T, Failure>>>(
+    pub async fn execute_request<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
         permit: &Permit<'_>,
         timeout: Option<Duration>,
         work: impl FnOnce(Deadline) -> Work,
     ) -> Result<T, Failure> {
         let _in_flight = permit.caller().acquire_in_flight_slot()?;
-        Self::run_audited(permit, self.coordinator.run_admitted(timeout, work)).await
+        Self::run_audited(permit, self.coordinator.run_with_in_flight_slot(timeout, work)).await
     }
 
     /// Runs `open`, which starts a change feed or export stream, and audits the outcome if the method
@@ -52,7 +52,7 @@ impl Service {
         permit: &Permit<'_>,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        let entry = permit.caller().begin_audit(permit.method(), permit.namespace())?;
+        let entry = permit.caller().begin_audit(permit.method_name(), permit.namespace())?;
         let result = work.await;
         permit.caller().finish_audit(entry, failure_reason(&result));
         result
@@ -61,24 +61,27 @@ impl Service {
     /// Starts the audit entry for a single-session request, if the request is audited. The entry names the
     /// session operation, not the gRPC method in `permit`. For example, a token refresh is logged as
     /// `Rotate`.
-    pub(super) fn begin_audit(permit: &Permit<'_>, request: &Request) -> Result<Option<Entry>, Failure> {
+    pub(super) fn begin_audit(
+        permit: &Permit<'_>,
+        request: &SessionRequest,
+    ) -> Result<Option<Entry>, Failure> {
         if !is_audited(request) {
             return Ok(None);
         }
         let entry =
             permit.caller().begin_audit(method_path_and_role(request.method()).0, permit.namespace())?;
-        Ok(entry.map(|entry| Entry { login: request.login_change() == Some(true), ..entry }))
+        Ok(entry.map(|entry| Entry { login: request.new_logged_in_state() == Some(true), ..entry }))
     }
 
     pub(super) fn finish_audit(
         &self,
         permit: &Permit<'_>,
         entry: Entry,
-        request: &Request,
-        response: &Result<Response, Failure>,
+        request: &SessionRequest,
+        response: &Result<SessionResponse, Failure>,
     ) {
         let id = match (request.method(), response) {
-            (Method::Create, Ok(created)) => &created.session_id,
+            (Method::Create, Ok(created)) => &created.new_session_id,
             (Method::Create, Err(_)) => "",
             _ => &request.session_id,
         };

@@ -7,9 +7,13 @@ use sojourn_base::status::{Failure, Reason, UNREACHABLE_REGIONS_KEY};
 use sojourn_base::telemetry::Method;
 use sojourn_replication::LookupMiss;
 
-use super::{MalformedOperation, Permit, Request, RequestSource, Response, Service, Wait};
+use super::{
+    MalformedOperation, Permit, RequestSource, RequestWaitReason, Service, SessionRequest, SessionResponse,
+};
 use crate::access::Role;
-use crate::coordinator::{AttemptError, Deadline, Operation, ReadOptions, ReadResult, check_namespace};
+use crate::coordinator::{
+    AttemptError, Deadline, ReadOptions, ReadResult, SessionOperation, check_namespace,
+};
 
 /// The maximum number of concurrent reads in one batch. It is high enough to run a whole batch concurrently,
 /// so that the queries to other replicas for unknown session IDs can share messages.
@@ -18,12 +22,12 @@ const CONCURRENT_READS_MAX: usize = 256;
 /// A request to read several sessions with the same options.
 pub struct BatchRead {
     /// Whether the request came from a client or from another node.
-    pub origin: RequestSource,
+    pub source: RequestSource,
     /// The IDs of the sessions to read.
     pub session_ids: Vec<String>,
     /// The options for every read, or the error from decoding them. In the latter case, each read fails with
     /// that error.
-    pub options: Result<ReadOptions, Failure>,
+    pub read_options: Result<ReadOptions, Failure>,
 }
 
 impl Service {
@@ -34,14 +38,14 @@ impl Service {
         permit: &Permit<'_>,
         batch: BatchRead,
         timeout: Option<Duration>,
-    ) -> Result<Vec<Result<Response, Failure>>, Failure> {
+    ) -> Result<Vec<Result<SessionResponse, Failure>>, Failure> {
         permit.require_role(Role::Read)?;
         let _in_flight = permit
             .caller()
             .acquire_in_flight_slot()
             .map_err(|failure| self.record_rejection(Method::BatchGet, failure))?;
         let started_at = self.coordinator.env.clock.monotonic();
-        let results = match self.choose_admission(batch.origin, || false) {
+        let results = match self.choose_admission_mode(batch.source, || false) {
             Ok(admission) => {
                 self.run_with_admission(admission, timeout, |deadline| {
                     self.run_batch_reads(permit, batch, deadline)
@@ -50,32 +54,32 @@ impl Service {
             }
             Err(failure) => Err(failure),
         };
-        self.record_request(Method::BatchGet, results.as_ref().err(), started_at);
+        self.record_request_metrics(Method::BatchGet, results.as_ref().err(), started_at);
         results
     }
 
     /// Reads a session within a request that already has an in-flight slot and a deadline from
     /// [`Self::execute_request`].
-    pub async fn read_admitted(
+    pub async fn read_session_in_admitted_request(
         &self,
         permit: &Permit<'_>,
         session_id: String,
         options: ReadOptions,
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
+    ) -> Result<SessionResponse, Failure> {
         permit.require_role(Role::Read)?;
-        let mut request = Request::new(session_id, Operation::Read(options));
-        self.dispatch(permit.namespace(), &mut request, Wait::Dispatch, deadline).await
+        let mut request = SessionRequest::new(session_id, SessionOperation::Read(options));
+        self.dispatch_request(permit.namespace(), &mut request, RequestWaitReason::SlowPath, deadline).await
     }
 
     async fn run_batch_reads(
         &self,
         permit: &Permit<'_>,
-        BatchRead { origin: source, session_ids, options }: BatchRead,
+        BatchRead { source, session_ids, read_options }: BatchRead,
         deadline: Deadline,
-    ) -> Result<Vec<Result<Response, Failure>>, Failure> {
+    ) -> Result<Vec<Result<SessionResponse, Failure>>, Failure> {
         check_namespace(permit.namespace())?;
-        if options.as_ref().is_ok_and(|options| options.touch) {
+        if read_options.as_ref().is_ok_and(|read_options| read_options.touch_session) {
             return Err(Failure::invalid_field(
                 "options.touch",
                 "false in a batch; touch each session with Get or Touch",
@@ -89,13 +93,16 @@ impl Service {
             return Err(failure.with("limit", limit).with("actual", count));
         }
         let reads = session_ids.into_iter().map(|session_id| {
-            let malformed = |failure| MalformedOperation { method: Method::Get, failure, login_change: None };
-            let operation = options.clone().map(Operation::Read).map_err(malformed);
-            self.read_batch_item(permit, Request { source, session_id, operation }, deadline)
+            let malformed =
+                |failure| MalformedOperation { method: Method::Get, failure, new_logged_in_state: None };
+            let operation = read_options.clone().map(SessionOperation::Read).map_err(malformed);
+            self.read_batch_item(permit, SessionRequest { source, session_id, operation }, deadline)
         });
         let results = stream::iter(reads).buffered(CONCURRENT_READS_MAX);
         Ok(results
-            .map(|result| if count == 1 { result } else { result.map_err(mark_not_found_uncertain) })
+            .map(
+                |result| if count == 1 { result } else { result.map_err(make_uncertain_not_found_retryable) },
+            )
             .collect()
             .await)
     }
@@ -103,23 +110,24 @@ impl Service {
     async fn read_batch_item(
         &self,
         permit: &Permit<'_>,
-        mut request: Request,
+        mut request: SessionRequest,
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
-        let wait =
-            match self.attempt(permit, &request, |record, token, _| ReadResult::from_record(record, token)) {
-                Ok(response) => return Ok(response),
-                Err(AttemptError::Failed(failure)) => return Err(failure),
-                Err(AttemptError::Wait(wait)) => wait,
-            };
-        self.dispatch(permit.namespace(), &mut request, wait, deadline).await
+    ) -> Result<SessionResponse, Failure> {
+        let wait = match self
+            .attempt_request(permit, &request, |record, token, _| ReadResult::from_record(record, token))
+        {
+            Ok(response) => return Ok(response),
+            Err(AttemptError::Failed(failure)) => return Err(failure),
+            Err(AttemptError::MustWait(wait)) => wait,
+        };
+        self.dispatch_request(permit.namespace(), &mut request, wait, deadline).await
     }
 }
 
 /// Turns a not-found error into a retryable error if some regions could not be queried. A single read can
 /// rule out replication lag with its causal token, but a batch's one token does not cover all of its
 /// sessions.
-fn mark_not_found_uncertain(failure: Failure) -> Failure {
+fn make_uncertain_not_found_retryable(failure: Failure) -> Failure {
     match failure
         .metadata_value(UNREACHABLE_REGIONS_KEY)
         .filter(|_| failure.reason() == Reason::SessionNotFound)

@@ -4,17 +4,17 @@ use sojourn_base::status::Failure;
 use sojourn_model::session::ReplicaId;
 
 use super::{RequestSource, Service, ids};
-use crate::coordinator::{CreateSession, PartitionLocation, Target, check_namespace};
+use crate::coordinator::{CreateSession, PartitionLocation, SessionTarget, check_namespace};
 
 /// The maximum number of session IDs to generate in search of one that maps to a local partition. After that,
 /// the request is forwarded. Without a limit, the search would never end if this node lost its last
 /// partition.
-const ID_ATTEMPTS_MAX: usize = 100_000;
+const ID_GENERATION_ATTEMPTS_MAX: usize = 100_000;
 
 /// The node on which a new session is created.
 pub(super) enum CreateRoute {
     /// Create the session on this node, with this ID.
-    Local(String, Target),
+    Local(String, SessionTarget),
     /// Forward the request to the first of these nodes that responds.
     Remote(Vec<ReplicaId>),
 }
@@ -22,16 +22,16 @@ pub(super) enum CreateRoute {
 impl Service {
     /// Decides which node creates a session. Validates `adopted_id`, a session ID that the client supplied,
     /// or generates an ID if it is empty. Sets `create.is_new_id` if the ID is generated.
-    pub(super) async fn route_create(
+    pub(super) async fn route_create_request(
         &self,
         namespace: &str,
         adopted_id: &str,
         create: &mut CreateSession,
-        origin: RequestSource,
+        source: RequestSource,
     ) -> Result<CreateRoute, Failure> {
         check_namespace(namespace)?;
         // Only peers may set this flag: nodes of the previous release use it to forward Redis keys.
-        if create.open_ended && origin == RequestSource::Client {
+        if create.open_ended && source == RequestSource::Client {
             return Err(Failure::invalid_field(
                 "open_ended",
                 "false, because only Redis keys can have no absolute timeout",
@@ -44,7 +44,7 @@ impl Service {
                 .generate_local_id(namespace)
                 .map_or_else(remote, |(id, target)| CreateRoute::Local(id, target)));
         }
-        ids::check_adopted_id(adopted_id, self.allows_adopted_ids(namespace, origin).await?)?;
+        ids::check_adopted_id(adopted_id, self.allows_client_supplied_ids(namespace, source).await?)?;
         let target = self.resolve_stored_target(namespace, adopted_id).await?;
         Ok(match self.coordinator.locate_partition(target.partition) {
             PartitionLocation::Here => CreateRoute::Local(adopted_id.to_owned(), target),
@@ -52,9 +52,13 @@ impl Service {
         })
     }
 
-    async fn allows_adopted_ids(&self, namespace: &str, origin: RequestSource) -> Result<bool, Failure> {
+    async fn allows_client_supplied_ids(
+        &self,
+        namespace: &str,
+        source: RequestSource,
+    ) -> Result<bool, Failure> {
         // The forwarding node has already checked this.
-        if origin == RequestSource::Peer {
+        if source == RequestSource::Peer {
             return Ok(true);
         }
         let policy = self.coordinator.policy(namespace).await?;
@@ -65,17 +69,17 @@ impl Service {
 
     /// Generates IDs until one maps to a partition that this node serves, so that the write does not have to
     /// be forwarded.
-    fn generate_local_id(&self, namespace: &str) -> Option<(String, Target)> {
+    fn generate_local_id(&self, namespace: &str) -> Option<(String, SessionTarget)> {
         let router = &self.coordinator.router;
         if !router.serves_any_partition() {
             return None;
         }
         // A public hash of the ID selects the partition, so this choice costs only a few of its 256 random bits.
-        let ids = std::iter::repeat_with(|| ids::generate(&self.coordinator.env.rng));
+        let ids = std::iter::repeat_with(|| ids::generate_session_id(&self.coordinator.env.rng));
         let targets = ids.map(|id| {
             let target = self.new_session_target(namespace, &id);
             (id, target)
         });
-        targets.take(ID_ATTEMPTS_MAX).find(|(_, target)| router.serves_partition(target.partition))
+        targets.take(ID_GENERATION_ATTEMPTS_MAX).find(|(_, target)| router.serves_partition(target.partition))
     }
 }

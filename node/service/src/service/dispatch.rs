@@ -5,48 +5,48 @@ use sojourn_base::telemetry::Method;
 use sojourn_model::session::SecretHash;
 
 use super::create::CreateRoute;
-use super::{Request, RequestSource, Response, Service, Wait, ids};
+use super::{RequestSource, RequestWaitReason, Service, SessionRequest, SessionResponse, ids};
 use crate::coordinator::{
-    self, Deadline, Operation, PartitionLocation, RequestContext, Target, check_namespace,
+    self, Deadline, PartitionLocation, RequestContext, SessionOperation, SessionTarget, check_namespace,
 };
 
 impl Service {
     /// Continues a request after its first attempt, either by waiting on this node or by routing it. The
     /// large routing future is boxed, so that it does not increase the size of requests that only wait
     /// locally.
-    pub(super) async fn dispatch(
+    pub(super) async fn dispatch_request(
         &self,
         namespace: &str,
-        request: &mut Request,
-        wait: Wait,
+        request: &mut SessionRequest,
+        wait: RequestWaitReason,
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
+    ) -> Result<SessionResponse, Failure> {
         match (wait, &request.operation) {
-            (Wait::Local(target, wait), Ok(operation)) => {
+            (RequestWaitReason::LocalCoordinator(target, wait), Ok(operation)) => {
                 self.run_on_coordinator(RequestContext { namespace, target, operation }, wait, deadline).await
             }
-            _ => Box::pin(self.route(namespace, request, deadline)).await,
+            _ => Box::pin(self.route_request(namespace, request, deadline)).await,
         }
     }
 
     /// Runs a request on this node, or forwards it if this node does not serve the partition or is still
     /// catching up.
-    async fn route(
+    async fn route_request(
         &self,
         namespace: &str,
-        request: &mut Request,
+        request: &mut SessionRequest,
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
+    ) -> Result<SessionResponse, Failure> {
         // Only this node remembers the outcome of a write that it has applied, so a retry must stay here.
         let is_behind =
-            !self.coordinator.engine.is_current() && !self.is_retry_of_applied_write(namespace, request);
-        let Request { source, session_id, operation } = request;
+            !self.coordinator.engine.is_caught_up() && !self.is_retry_of_applied_write(namespace, request);
+        let SessionRequest { source, session_id, operation } = request;
         let operation = match operation {
             Ok(operation) => operation,
             Err(malformed) => {
                 check_namespace(namespace)?;
                 if malformed.method != Method::Create {
-                    ids::parse(session_id)?;
+                    ids::parse_session_id(session_id)?;
                 }
                 return Err(malformed.failure.clone());
             }
@@ -54,8 +54,8 @@ impl Service {
         let router = &self.coordinator.router;
         let mut new_session = None;
         let (partition, location) = match operation {
-            Operation::Create(create) => {
-                match self.route_create(namespace, session_id, create, *source).await? {
+            SessionOperation::Create(create) => {
+                match self.route_create_request(namespace, session_id, create, *source).await? {
                     CreateRoute::Local(id, target) => {
                         new_session = Some((id, target));
                         ((!create.is_new_id).then_some(target.partition), PartitionLocation::Here)
@@ -69,18 +69,19 @@ impl Service {
             }
         };
         if let PartitionLocation::There(replicas) = location {
-            return self.forward(namespace, session_id, operation, replicas, *source, deadline).await;
+            return self.forward_request(namespace, session_id, operation, replicas, *source, deadline).await;
         }
         if is_behind {
             // A generated ID can belong to any partition, so any serving node can take that request.
             let other_nodes = partition
                 .map_or_else(|| router.other_serving_nodes(), |partition| router.other_replicas(partition));
-            match self.forward(namespace, session_id, operation, other_nodes, *source, deadline).await {
+            match self.forward_request(namespace, session_id, operation, other_nodes, *source, deadline).await
+            {
                 // No replica ran the request, for example because the whole region is starting. Wait to catch
                 // up, and run it here.
                 Err(failure) if failure.reason() == Reason::NoReplica && *source == RequestSource::Client => {
                     self.coordinator
-                        .wait_until_caught_up(deadline.wait_budget(&*self.coordinator.env.clock))
+                        .wait_until_caught_up(deadline.remaining_wait_time(&*self.coordinator.env.clock))
                         .await?;
                 }
                 response => return response,
@@ -88,7 +89,8 @@ impl Service {
         }
         match new_session {
             Some((id, target)) => {
-                self.run_issuing_id(RequestContext { namespace, target, operation }, id, deadline).await
+                self.run_and_return_new_id(RequestContext { namespace, target, operation }, id, deadline)
+                    .await
             }
             None => self.run_with_each_id_secret(namespace, session_id, operation, deadline).await,
         }
@@ -100,9 +102,9 @@ impl Service {
         &self,
         namespace: &str,
         id: &str,
-        operation: &mut Operation,
+        operation: &mut SessionOperation,
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
+    ) -> Result<SessionResponse, Failure> {
         let mut first_not_found = None;
         for target in self.candidate_targets(namespace, id).await? {
             match self.run_on_target(namespace, id, target, operation, deadline).await {
@@ -122,64 +124,64 @@ impl Service {
         &self,
         namespace: &str,
         id: &str,
-        target: Target,
-        operation: &mut Operation,
+        target: SessionTarget,
+        operation: &mut SessionOperation,
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
-        let Operation::Rotate(rotate) = operation else {
+    ) -> Result<SessionResponse, Failure> {
+        let SessionOperation::Rotate(rotate) = operation else {
             return self
                 .run_on_coordinator(
                     RequestContext { namespace, target, operation },
-                    coordinator::Wait::Admission,
+                    coordinator::WaitReason::Admission,
                     deadline,
                 )
                 .await;
         };
-        let first_id = ids::parse(id)?.first_id;
+        let first_id = ids::parse_session_id(id)?.original_id;
         let id_secret = self.id_secrets.secret_for_key(&target.key, namespace, first_id);
         let rng = &self.coordinator.env.rng;
         let secret =
             ids::new_rotation_secret(id_secret, rng, namespace, id, &rotate.options.idempotency_key)?;
         rotate.new_id = SecretHash::derive(id_secret, namespace, first_id, &secret);
-        let revoke_if_replaced = rotate.revoke_if_replaced;
+        let revoke_if_replaced = rotate.revoke_if_id_replaced;
 
         let context = RequestContext { namespace, target, operation };
         let response =
-            self.run_issuing_id(context, ids::format_rotated_id(first_id, &secret), deadline).await;
+            self.run_and_return_new_id(context, ids::format_rotated_id(first_id, &secret), deadline).await;
         if revoke_if_replaced
             && response.as_ref().is_err_and(|failure| failure.reason() == Reason::SessionRotated)
         {
-            self.coordinator.revoke_after_replay(namespace, target, deadline).await?;
+            self.coordinator.revoke_after_replaced_id_use(namespace, target, deadline).await?;
         }
         response
     }
 
     /// Runs a create or rotate operation, and adds the new `session_id` to the response. If the operation
     /// fails after its write was applied, the error contains the ID instead.
-    async fn run_issuing_id(
+    async fn run_and_return_new_id(
         &self,
         context: RequestContext<'_>,
-        session_id: String,
+        new_session_id: String,
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
-        match self.run_on_coordinator(context, coordinator::Wait::Admission, deadline).await {
-            Ok(response) => Ok(Response { session_id, ..response }),
-            Err(failure) => Err(failure.with_new_id(&session_id)),
+    ) -> Result<SessionResponse, Failure> {
+        match self.run_on_coordinator(context, coordinator::WaitReason::Admission, deadline).await {
+            Ok(response) => Ok(SessionResponse { new_session_id, ..response }),
+            Err(failure) => Err(failure.with_new_id(&new_session_id)),
         }
     }
 
     async fn run_on_coordinator(
         &self,
         context: RequestContext<'_>,
-        wait: coordinator::Wait,
+        wait: coordinator::WaitReason,
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
-        let outcome = self.coordinator.resume(context, wait, deadline).await?;
-        Ok(Response {
+    ) -> Result<SessionResponse, Failure> {
+        let outcome = self.coordinator.resume_request(context, wait, deadline).await?;
+        Ok(SessionResponse {
             outcome,
-            key: context.target.key,
+            session_key: context.target.key,
             replica_id: self.replica_id(),
-            session_id: String::new(),
+            new_session_id: String::new(),
         })
     }
 }

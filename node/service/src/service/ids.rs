@@ -5,14 +5,14 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sojourn_base::env::{Rng, SharedRng};
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::secret::{
-    SECRET_BYTES, SEPARATOR, derive_idempotent_secret, has_only_id_characters,
+    ROTATED_ID_SEPARATOR, SECRET_BYTES, derive_idempotent_secret, has_only_session_id_characters,
 };
 
 /// The number of random bytes in a generated session ID. These 256 bits encode to 43 characters.
 const ID_RANDOM_BYTES: usize = 32;
 
 /// The maximum length of a session ID in bytes, excluding the secret that a rotation appends.
-const ID_BYTES_MAX: usize = 256;
+const SESSION_ID_BYTES_MAX: usize = 256;
 
 /// The minimum length of a session ID that the client supplies (an adopted ID), in bytes. It takes 22 base64
 /// characters to encode 128 bits.
@@ -27,40 +27,40 @@ const ROTATION_IDEMPOTENCY_KEY_BYTES_MIN: usize = 16;
 #[derive(Clone, Copy)]
 pub(super) struct PresentedId<'a> {
     /// The session's original ID, which locates its record.
-    pub(super) first_id: &'a str,
+    pub(super) original_id: &'a str,
     /// The secret that a rotation appended to the ID, or `None` for a session's original ID.
     pub(super) rotation_secret: Option<[u8; SECRET_BYTES]>,
 }
 
 /// Generates a random session ID.
 #[must_use]
-pub(super) fn generate(rng: &SharedRng) -> String {
+pub(super) fn generate_session_id(rng: &SharedRng) -> String {
     let bytes: [u8; ID_RANDOM_BYTES] = rng.with(|rng| rng.random());
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
 /// Parses a session ID from a request. The error never contains the ID.
-pub(super) fn parse(id: &str) -> Result<PresentedId<'_>, Failure> {
-    let Some((first_id, secret)) = id.split_once(SEPARATOR) else {
+pub(super) fn parse_session_id(id: &str) -> Result<PresentedId<'_>, Failure> {
+    let Some((original_id, secret)) = id.split_once(ROTATED_ID_SEPARATOR) else {
         check_id_format("session_id", id, 1)?;
-        return Ok(PresentedId { first_id: id, rotation_secret: None });
+        return Ok(PresentedId { original_id: id, rotation_secret: None });
     };
-    check_id_format("session_id", first_id, 1)?;
+    check_id_format("session_id", original_id, 1)?;
     let secret = URL_SAFE_NO_PAD.decode(secret).ok().and_then(|secret| secret.try_into().ok());
     let allowed = "an ID that the cluster returned, with 22 base64url characters after the `~`";
     let secret = secret.ok_or_else(|| Failure::invalid_field("session_id", allowed))?;
-    Ok(PresentedId { first_id, rotation_secret: Some(secret) })
+    Ok(PresentedId { original_id, rotation_secret: Some(secret) })
 }
 
 /// Returns whether a string has the format of a session ID.
 pub fn is_well_formed_id(id: &str) -> bool {
-    parse(id).is_ok()
+    parse_session_id(id).is_ok()
 }
 
 /// Formats the session ID that a rotation issues.
 #[must_use]
 pub(super) fn format_rotated_id(first: &str, secret: &[u8; SECRET_BYTES]) -> String {
-    format!("{first}{SEPARATOR}{}", URL_SAFE_NO_PAD.encode(secret))
+    format!("{first}{ROTATED_ID_SEPARATOR}{}", URL_SAFE_NO_PAD.encode(secret))
 }
 
 /// Returns the secret that a rotation appends to the session ID. Without an idempotency key, the secret is
@@ -97,12 +97,16 @@ pub(super) fn check_adopted_id(id: &str, allowed: bool) -> Result<(), Failure> {
 }
 
 fn check_id_format(field: &str, id: &str, length_min: usize) -> Result<(), Failure> {
-    if (length_min..=ID_BYTES_MAX).contains(&id.len()) && has_only_id_characters(id.as_bytes()) {
+    if (length_min..=SESSION_ID_BYTES_MAX).contains(&id.len())
+        && has_only_session_id_characters(id.as_bytes())
+    {
         return Ok(());
     }
     Err(Failure::invalid_field(
         field,
-        &format!("{length_min} to {ID_BYTES_MAX} visible ASCII characters other than `{SEPARATOR}`"),
+        &format!(
+            "{length_min} to {SESSION_ID_BYTES_MAX} visible ASCII characters other than `{ROTATED_ID_SEPARATOR}`"
+        ),
     ))
 }
 
@@ -113,21 +117,21 @@ mod tests {
     #[test]
     fn generated_ids_are_valid_and_distinct() {
         let rng = SharedRng::from_seed(1);
-        let one = generate(&rng);
-        let two = generate(&rng);
+        let one = generate_session_id(&rng);
+        let two = generate_session_id(&rng);
         assert_eq!(one.len(), 43);
         assert_ne!(one, two);
-        assert!(parse(&one).is_ok() && check_adopted_id(&one, true).is_ok());
+        assert!(parse_session_id(&one).is_ok() && check_adopted_id(&one, true).is_ok());
     }
 
     #[test]
     fn rotated_id_consists_of_first_id_and_secret() {
-        let first = generate(&SharedRng::from_seed(1));
+        let first = generate_session_id(&SharedRng::from_seed(1));
         let id = format_rotated_id(&first, &[0xfe; 16]);
         assert_eq!(id.len(), 66);
-        let presented = parse(&id).unwrap_or_else(|_| panic!("refused"));
-        assert_eq!((presented.first_id, presented.rotation_secret), (first.as_str(), Some([0xfe; 16])));
-        assert!(parse(&first).is_ok_and(|presented| presented.rotation_secret.is_none()));
+        let presented = parse_session_id(&id).unwrap_or_else(|_| panic!("refused"));
+        assert_eq!((presented.original_id, presented.rotation_secret), (first.as_str(), Some([0xfe; 16])));
+        assert!(parse_session_id(&first).is_ok_and(|presented| presented.rotation_secret.is_none()));
         assert!(check_adopted_id(&id, true).is_err(), "an adopted id cannot look like a rotated one");
     }
 
@@ -140,7 +144,7 @@ mod tests {
         let rotated = [short.as_str(), &other_form, &twice, &no_first, "first~", "~"];
         let plain = ["", "with space", "tab\t", "ümlaut", &"x".repeat(257)];
         for id in plain.into_iter().chain(rotated) {
-            let Err(failure) = parse(id) else { panic!("taken: {id}") };
+            let Err(failure) = parse_session_id(id) else { panic!("taken: {id}") };
             let error = failure.into_error();
             assert_eq!(error.reason, "INVALID_FIELD");
             assert_eq!(error.metadata["field"], "session_id");

@@ -9,10 +9,15 @@ use super::Service;
 
 impl Service {
     /// Records the latency and any error of a finished request. `started_at` is on the monotonic clock.
-    pub(super) fn record_request(&self, method: Method, failure: Option<&Failure>, started_at: Duration) {
+    pub(super) fn record_request_metrics(
+        &self,
+        method: Method,
+        failure: Option<&Failure>,
+        started_at: Duration,
+    ) {
         let counters = &self.coordinator.counters;
         let duration = self.coordinator.env.clock.monotonic().saturating_sub(started_at);
-        counters.durations().add(method, failure.is_none(), duration);
+        counters.latencies().add(method, failure.is_none(), duration);
         if let Some(failure) = failure {
             counters.add_error(failure.reason().as_str());
             traces::record_error(failure.reason().as_str());
@@ -21,7 +26,7 @@ impl Service {
 
     /// Records a request that was rejected before it started, and returns `failure` unchanged.
     pub(super) fn record_rejection(&self, method: Method, failure: Failure) -> Failure {
-        self.record_request(method, Some(&failure), self.coordinator.env.clock.monotonic());
+        self.record_request_metrics(method, Some(&failure), self.coordinator.env.clock.monotonic());
         failure
     }
 }

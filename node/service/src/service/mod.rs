@@ -22,28 +22,28 @@ mod target;
 use std::sync::Arc;
 
 pub use batch::BatchRead;
-pub(crate) use forward::IdCipher;
+pub(crate) use forward::SessionIdCipher;
 pub use ids::is_well_formed_id;
 pub use permit::Permit;
 pub use permit::required_role;
-pub use request::{MalformedOperation, Request, RequestSource, Response};
-pub use sessions::Wait;
+pub use request::{MalformedOperation, RequestSource, SessionRequest, SessionResponse};
+pub use sessions::RequestWaitReason;
 
 use sojourn_base::security::IdKeys;
 use sojourn_replication::Replication;
 
 use self::keys::{KeyService, KeyServiceParts};
-use self::target::IdSecrets;
-use crate::access::Access;
+use self::target::IdHashSecrets;
+use crate::access::AccessControl;
 use crate::coordinator::Coordinator;
 
 /// Serves the session requests of the gRPC and Redis front ends.
 pub struct Service {
     coordinator: Arc<Coordinator>,
     replication: Arc<Replication>,
-    id_secrets: IdSecrets,
-    id_cipher: IdCipher,
-    keys: Arc<KeyService>,
+    id_secrets: IdHashSecrets,
+    id_cipher: SessionIdCipher,
+    key_service: Arc<KeyService>,
 }
 
 impl Service {
@@ -52,31 +52,31 @@ impl Service {
     pub fn new(
         coordinator: Arc<Coordinator>,
         replication: Arc<Replication>,
-        access: Arc<Access>,
+        access_control: Arc<AccessControl>,
         key_secret: &[u8; 32],
         id_keys: &IdKeys,
     ) -> Self {
-        let id_secrets = IdSecrets::new(id_keys.session_secrets());
-        let id_cipher = IdCipher::new(key_secret, coordinator.env.rng.clone());
-        let keys = KeyService::new(KeyServiceParts {
+        let id_secrets = IdHashSecrets::new(id_keys.session_secrets());
+        let id_cipher = SessionIdCipher::new(key_secret, coordinator.env.rng.clone());
+        let key_service = KeyService::new(KeyServiceParts {
             coordinator: coordinator.clone(),
             replication: replication.clone(),
-            access,
-            key_secret: *key_secret,
+            access_control,
+            record_key_secret: *key_secret,
             id_secrets: id_secrets.clone(),
             id_cipher: id_cipher.clone(),
         });
-        Self { coordinator, replication, id_secrets, id_cipher, keys }
+        Self { coordinator, replication, id_secrets, id_cipher, key_service }
     }
 
     /// Returns the service for Redis keys.
     #[must_use]
-    pub fn keys(&self) -> &Arc<KeyService> {
-        &self.keys
+    pub fn key_service(&self) -> &Arc<KeyService> {
+        &self.key_service
     }
 
     /// Returns the cipher for session IDs that are sent between nodes.
-    pub fn id_cipher(&self) -> &IdCipher {
+    pub fn id_cipher(&self) -> &SessionIdCipher {
         &self.id_cipher
     }
 

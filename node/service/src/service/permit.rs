@@ -7,15 +7,15 @@ use sojourn_base::status::Failure;
 use sojourn_base::telemetry::Method;
 
 use super::Service;
-use crate::access::{Caller, Role, role_of};
+use crate::access::{Caller, Role, role_for_method};
 
 /// Proof that a request in one namespace has passed its client's access control check and rate limit.
 pub struct Permit<'a> {
     caller: Cow<'a, Caller>,
-    method: &'static str,
+    method_name: &'static str,
     namespace: Cow<'a, str>,
     /// The role that was checked when the permit was created, or `None` if the method requires no role.
-    role: Option<Role>,
+    checked_role: Option<Role>,
 }
 
 impl<'a> Permit<'a> {
@@ -26,31 +26,36 @@ impl<'a> Permit<'a> {
     /// The client lacks the role in this namespace, or has exceeded its rate limit.
     pub fn acquire(
         caller: &'a Caller,
-        method: &'static str,
+        method_name: &'static str,
         role: Role,
         namespace: &'a str,
     ) -> Result<Self, Failure> {
-        caller.admit(method, role, namespace)?;
+        caller.admit_request(method_name, role, namespace)?;
         Ok(Self {
             caller: Cow::Borrowed(caller),
-            method,
+            method_name,
             namespace: Cow::Borrowed(namespace),
-            role: Some(role),
+            checked_role: Some(role),
         })
     }
 
     /// Creates a permit for a request that needs no namespace or role. Only the rate limit is checked. The
     /// permit does not authorize any operation that needs a role.
-    pub fn without_role(caller: &'a Caller, method: &'static str) -> Result<Self, Failure> {
-        caller.throttle()?;
-        Ok(Self { caller: Cow::Borrowed(caller), method, namespace: Cow::Borrowed(""), role: None })
+    pub fn without_role(caller: &'a Caller, method_name: &'static str) -> Result<Self, Failure> {
+        caller.check_rate_limit()?;
+        Ok(Self {
+            caller: Cow::Borrowed(caller),
+            method_name,
+            namespace: Cow::Borrowed(""),
+            checked_role: None,
+        })
     }
 
     /// Waits until the client loses the role that this permit was issued for, and returns the error with
     /// which to close the client's stream. Never returns for a permit without a role.
-    pub async fn wait_until_revoked(self) -> Failure {
-        match self.role {
-            Some(role) => self.caller.wait_until_denied(self.method, role, &self.namespace).await,
+    pub async fn wait_until_role_revoked(self) -> Failure {
+        match self.checked_role {
+            Some(role) => self.caller.wait_until_denied(self.method_name, role, &self.namespace).await,
             None => std::future::pending().await,
         }
     }
@@ -60,7 +65,7 @@ impl<'a> Permit<'a> {
     pub fn into_owned(self) -> Permit<'static> {
         let caller = Cow::Owned(self.caller.into_owned());
         let namespace = Cow::Owned(self.namespace.into_owned());
-        Permit { caller, method: self.method, namespace, role: self.role }
+        Permit { caller, method_name: self.method_name, namespace, checked_role: self.checked_role }
     }
 
     /// Checks that the client has `role` in the permit's namespace. The service calls this before each
@@ -69,10 +74,10 @@ impl<'a> Permit<'a> {
     /// # Errors
     /// The client lacks the role in this namespace.
     pub fn require_role(&self, role: Role) -> Result<(), Failure> {
-        if Some(role) == self.role {
+        if Some(role) == self.checked_role {
             return Ok(());
         }
-        self.caller.require_role(self.method, role, &self.namespace)
+        self.caller.require_role(self.method_name, role, &self.namespace)
     }
 
     /// Returns the client that sent the request.
@@ -81,8 +86,8 @@ impl<'a> Permit<'a> {
         &self.caller
     }
 
-    pub(super) fn method(&self) -> &'static str {
-        self.method
+    pub(super) fn method_name(&self) -> &'static str {
+        self.method_name
     }
 
     /// Returns the only namespace that the request may access.
@@ -110,7 +115,7 @@ impl Service {
 /// that requires no role causes a compile error instead of a panic.
 #[allow(clippy::panic, reason = "only the compiler runs it")]
 pub const fn required_role(path: &str) -> Role {
-    match role_of(path) {
+    match role_for_method(path) {
         Some(role) => role,
         None => panic!("the method does not have its own role"),
     }

@@ -5,7 +5,7 @@ use sojourn_base::telemetry::Method;
 use sojourn_model::command::Changes;
 use sojourn_model::session::Key;
 
-use crate::coordinator::{Operation, Outcome, ReadResult};
+use crate::coordinator::{OperationOutcome, ReadResult, SessionOperation};
 
 /// Whether a request came directly from a client or was forwarded by a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,14 +17,14 @@ pub enum RequestSource {
 }
 
 /// A request for a single session. The namespace comes from the request's [`Permit`](super::Permit).
-pub struct Request {
+pub struct SessionRequest {
     /// Whether the request came from a client or from another node.
     pub source: RequestSource,
     /// The session ID that the client presents. In a create request, it is the ID that the new session must
     /// use, or empty to generate one.
     pub session_id: String,
     /// The operation to run, or why it could not be decoded.
-    pub operation: Result<Operation, MalformedOperation>,
+    pub operation: Result<SessionOperation, MalformedOperation>,
 }
 
 /// An operation that the front end could not decode. The request is rate-limited, audited and counted in the
@@ -35,53 +35,53 @@ pub struct MalformedOperation {
     /// The error to return to the client.
     pub failure: Failure,
     /// `Some(true)` if the request is a login, `Some(false)` if it is a logout, and `None` if it is neither.
-    pub login_change: Option<bool>,
+    pub new_logged_in_state: Option<bool>,
 }
 
 /// The result of a [`SessionRequest`]. `R` is the type into which the front end encodes the session that a
 /// read returns.
-pub struct Response<R = ReadResult> {
+pub struct SessionResponse<R = ReadResult> {
     /// The result of the operation.
-    pub outcome: Outcome<R>,
+    pub outcome: OperationOutcome<R>,
     /// The session key. If another node served the request, it is all zeros unless the response includes the
     /// session.
-    pub key: Key,
+    pub session_key: Key,
     /// The replica ID of the node that served the request.
     pub replica_id: u32,
     /// The session ID that a create or rotate request issued. Empty for other requests.
-    pub session_id: String,
+    pub new_session_id: String,
 }
 
-impl Request {
+impl SessionRequest {
     /// Creates a request that comes directly from a client, with a successfully decoded operation.
-    pub fn new(session_id: String, operation: Operation) -> Self {
+    pub fn new(session_id: String, operation: SessionOperation) -> Self {
         Self { source: RequestSource::Client, session_id, operation: Ok(operation) }
     }
 
     pub(crate) fn method(&self) -> Method {
         match &self.operation {
-            Ok(Operation::Read(options)) if options.touch => Method::Touch,
-            Ok(Operation::Read(_)) => Method::Get,
-            Ok(Operation::Create(_)) => Method::Create,
-            Ok(Operation::Update(_)) => Method::Update,
-            Ok(Operation::Touch(_)) => Method::Touch,
-            Ok(Operation::Rotate(_)) => Method::Rotate,
-            Ok(Operation::Revoke(_)) => Method::Revoke,
-            Ok(Operation::Receipt(_)) => Method::Receipt,
+            Ok(SessionOperation::Read(options)) if options.touch_session => Method::Touch,
+            Ok(SessionOperation::Read(_)) => Method::Get,
+            Ok(SessionOperation::Create(_)) => Method::Create,
+            Ok(SessionOperation::Update(_)) => Method::Update,
+            Ok(SessionOperation::Touch(_)) => Method::Touch,
+            Ok(SessionOperation::Rotate(_)) => Method::Rotate,
+            Ok(SessionOperation::Revoke(_)) => Method::Revoke,
+            Ok(SessionOperation::GetReceipt(_)) => Method::Receipt,
             Err(malformed) => malformed.method,
         }
     }
 
     /// Returns `Some(true)` if the request is a login, `Some(false)` if it is a logout, and `None` if it is
     /// neither.
-    pub(super) fn login_change(&self) -> Option<bool> {
+    pub(super) fn new_logged_in_state(&self) -> Option<bool> {
         let login = |changes: &Changes| changes.set_auth.as_ref().map(|auth| !auth.principal.is_empty());
         match &self.operation {
-            Ok(Operation::Create(create)) => login(&create.changes.changes),
-            Ok(Operation::Update(update)) => login(&update.update().changes),
-            Ok(Operation::Rotate(rotate)) => login(&rotate.changes.changes),
+            Ok(SessionOperation::Create(create)) => login(&create.changes.changes),
+            Ok(SessionOperation::Update(update)) => login(&update.requested_update().changes),
+            Ok(SessionOperation::Rotate(rotate)) => login(&rotate.changes.changes),
             Ok(_) => None,
-            Err(malformed) => malformed.login_change,
+            Err(malformed) => malformed.new_logged_in_state,
         }
     }
 }

@@ -9,18 +9,18 @@ use sojourn_storage::engine::NamespaceUsage;
 
 use super::audit::is_audited;
 use super::permit::method_path_and_role;
-use super::{Permit, Request, RequestSource, Response, Service};
+use super::{Permit, RequestSource, Service, SessionRequest, SessionResponse};
 use crate::coordinator::{
-    self, Attempt, AttemptError, Deadline, LiveRecord, Operation, RequestContext, Target,
+    self, Attempt, AttemptError, Deadline, LiveSessionRecord, RequestContext, SessionOperation, SessionTarget,
 };
 
 /// What a request must wait for after its first attempt. The attempt has changed nothing.
-pub enum Wait {
+pub enum RequestWaitReason {
     /// The request must take the slow path, which handles in-flight slots, quotas, the audit log, and
     /// forwarding to another node.
-    Dispatch,
+    SlowPath,
     /// This node stores the session, but its coordinator must wait, for example for a disk read.
-    Local(Target, coordinator::Wait),
+    LocalCoordinator(SessionTarget, coordinator::WaitReason),
 }
 
 impl Service {
@@ -29,51 +29,53 @@ impl Service {
     ///
     /// For a read, `encode_read` receives the record, the causal token and the session key, so that a front
     /// end can encode them without a copy.
-    pub fn attempt<R>(
+    pub fn attempt_request<R>(
         &self,
         permit: &Permit<'_>,
-        request: &Request,
-        encode_read: impl FnOnce(LiveRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
-    ) -> Attempt<Response<R>, Wait> {
+        request: &SessionRequest,
+        encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
+    ) -> Attempt<SessionResponse<R>, RequestWaitReason> {
         let method = request.method();
         permit.require_role(method_path_and_role(method).1)?;
         // Audited and malformed requests always take the slow path, because only `resume_request` writes
         // audit entries.
         let Some(operation) = request.operation.as_ref().ok().filter(|_| !is_audited(request)) else {
-            return Err(AttemptError::Wait(Wait::Dispatch));
+            return Err(AttemptError::MustWait(RequestWaitReason::SlowPath));
         };
         let started_at = self.coordinator.env.clock.monotonic();
         let namespace = permit.namespace();
         let target = self
             .resolve_local_target(namespace, &request.session_id)
-            .ok_or(AttemptError::Wait(Wait::Dispatch))?;
+            .ok_or(AttemptError::MustWait(RequestWaitReason::SlowPath))?;
         let context = RequestContext { namespace, target, operation };
         let outcome = match self
             .coordinator
-            .attempt(context, |record, token| encode_read(record, token, &target.key))
+            .attempt_request(context, |record, token| encode_read(record, token, &target.key))
         {
             Ok(outcome) => Ok(outcome),
             Err(AttemptError::Failed(failure)) => Err(failure),
-            Err(AttemptError::Wait(wait)) => return Err(AttemptError::Wait(Wait::Local(target, wait))),
+            Err(AttemptError::MustWait(wait)) => {
+                return Err(AttemptError::MustWait(RequestWaitReason::LocalCoordinator(target, wait)));
+            }
         };
-        self.record_request(method, outcome.as_ref().err(), started_at);
-        Ok(Response {
+        self.record_request_metrics(method, outcome.as_ref().err(), started_at);
+        Ok(SessionResponse {
             outcome: outcome?,
-            key: target.key,
+            session_key: target.key,
             replica_id: self.replica_id(),
-            session_id: String::new(),
+            new_session_id: String::new(),
         })
     }
 
     /// Completes a request after its attempt returned `wait`. For a request that has not been attempted, pass
     /// [`RequestWaitReason::SlowPath`].
-    pub async fn resume(
+    pub async fn resume_request(
         &self,
         permit: &Permit<'_>,
-        mut request: Request,
-        wait: Wait,
+        mut request: SessionRequest,
+        wait: RequestWaitReason,
         timeout: Option<Duration>,
-    ) -> Result<Response, Failure> {
+    ) -> Result<SessionResponse, Failure> {
         let method = request.method();
         permit.require_role(method_path_and_role(method).1)?;
         let _in_flight = permit
@@ -87,18 +89,18 @@ impl Service {
 
         let started_at = self.coordinator.env.clock.monotonic();
         let namespace = permit.namespace();
-        let origin = request.source;
+        let source = request.source;
         let is_retry = || self.is_retry_of_applied_write(namespace, &request);
-        let response = match self.choose_admission(origin, is_retry) {
+        let response = match self.choose_admission_mode(source, is_retry) {
             Ok(admission) => {
                 self.run_with_admission(admission, timeout, |deadline| {
-                    self.dispatch(namespace, &mut request, wait, deadline)
+                    self.dispatch_request(namespace, &mut request, wait, deadline)
                 })
                 .await
             }
             Err(failure) => Err(failure),
         };
-        self.record_request(method, response.as_ref().err(), started_at);
+        self.record_request_metrics(method, response.as_ref().err(), started_at);
         if let Some(entry) = entry {
             self.finish_audit(permit, entry, &request, &response);
         }
@@ -106,7 +108,7 @@ impl Service {
     }
 
     fn check_quota(&self, permit: &Permit<'_>) -> Result<(), Failure> {
-        permit.caller().admit_session(permit.namespace(), || {
+        permit.caller().check_session_quota(permit.namespace(), || {
             let NamespaceUsage { sessions, bytes } =
                 self.coordinator.engine.namespace_usage(permit.namespace());
             (sessions, bytes)
@@ -115,16 +117,16 @@ impl Service {
 
     /// Decides whether and how to accept a request, based on this node's readiness. A node that is not ready
     /// accepts only retries of writes that it has already applied.
-    pub(super) fn choose_admission(
+    pub(super) fn choose_admission_mode(
         &self,
-        origin: RequestSource,
+        source: RequestSource,
         is_retry: impl FnOnce() -> bool,
     ) -> Result<AdmissionMode, Failure> {
         match self.coordinator.check_ready() {
-            Ok(()) => Ok(AdmissionMode::WithSlot),
-            Err(_) if is_retry() => Ok(AdmissionMode::RetryOnly),
+            Ok(()) => Ok(AdmissionMode::WithInFlightSlot),
+            Err(_) if is_retry() => Ok(AdmissionMode::RetryOfAppliedWrite),
             // This error makes the forwarding node try the next replica.
-            Err(_) if origin == RequestSource::Peer => {
+            Err(_) if source == RequestSource::Peer => {
                 Err(Failure::new(Reason::NoReplica, "the replica is not ready to serve requests"))
             }
             Err(failure) => Err(failure),
@@ -139,15 +141,15 @@ impl Service {
         work: impl FnOnce(Deadline) -> Work,
     ) -> Result<T, Failure> {
         match admission {
-            AdmissionMode::WithSlot => self.coordinator.run_admitted(timeout, work).await,
-            AdmissionMode::RetryOnly => self.coordinator.run_with_deadline(timeout, work).await,
+            AdmissionMode::WithInFlightSlot => self.coordinator.run_with_in_flight_slot(timeout, work).await,
+            AdmissionMode::RetryOfAppliedWrite => self.coordinator.run_with_deadline(timeout, work).await,
         }
     }
 
-    pub(super) fn is_retry_of_applied_write(&self, namespace: &str, request: &Request) -> bool {
+    pub(super) fn is_retry_of_applied_write(&self, namespace: &str, request: &SessionRequest) -> bool {
         let key = match &request.operation {
-            Ok(Operation::Update(update)) => &update.options.idempotency_key,
-            Ok(Operation::Rotate(rotate)) => &rotate.options.idempotency_key,
+            Ok(SessionOperation::Update(update)) => &update.options.idempotency_key,
+            Ok(SessionOperation::Rotate(rotate)) => &rotate.options.idempotency_key,
             // Any other operation can be repeated at another node, whatever its outcome was here.
             _ => return false,
         };
@@ -159,8 +161,8 @@ impl Service {
 /// The mode in which a request is admitted to this node.
 pub(super) enum AdmissionMode {
     /// The request takes one of the node's in-flight slots.
-    WithSlot,
+    WithInFlightSlot,
     /// The node is not ready, but the request is a retry of a write that it has applied. The request runs
     /// without an in-flight slot, and returns that write's outcome.
-    RetryOnly,
+    RetryOfAppliedWrite,
 }

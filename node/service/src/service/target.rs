@@ -11,29 +11,31 @@ use sojourn_storage::engine::EngineError;
 
 use super::ids::{self, PresentedId};
 use super::{Permit, Service};
-use crate::coordinator::{Target, check_namespace};
+use crate::coordinator::{SessionTarget, check_namespace};
 
 /// The secrets with which [`Key::derive`] hashes session IDs.
 #[derive(Clone)]
-pub(super) struct IdSecrets {
+pub(super) struct IdHashSecrets {
     /// The secret that hashes the IDs of new sessions.
-    pub(super) current: [u8; 32],
+    pub(super) current_secret: [u8; 32],
     /// The other configured secrets, with which the IDs of existing sessions may have been hashed.
-    pub(super) alternates: Vec<[u8; 32]>,
+    pub(super) alternate_secrets: Vec<[u8; 32]>,
 }
 
-impl IdSecrets {
-    pub(super) fn new((current, alternates): ([u8; 32], Vec<[u8; 32]>)) -> Self {
-        Self { current, alternates }
+impl IdHashSecrets {
+    pub(super) fn new((current_secret, alternate_secrets): ([u8; 32], Vec<[u8; 32]>)) -> Self {
+        Self { current_secret, alternate_secrets }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &[u8; 32]> {
-        std::iter::once(&self.current).chain(&self.alternates)
+        std::iter::once(&self.current_secret).chain(&self.alternate_secrets)
     }
 
     /// Returns the secret from which `key` was derived, or the current secret if none matches.
-    pub(super) fn secret_for_key(&self, key: &Key, namespace: &str, first_id: &str) -> &[u8; 32] {
-        self.iter().find(|secret| Key::derive(secret, namespace, first_id) == *key).unwrap_or(&self.current)
+    pub(super) fn secret_for_key(&self, key: &Key, namespace: &str, original_id: &str) -> &[u8; 32] {
+        self.iter()
+            .find(|secret| Key::derive(secret, namespace, original_id) == *key)
+            .unwrap_or(&self.current_secret)
     }
 }
 
@@ -41,33 +43,41 @@ impl Service {
     /// Validates the namespace and the session ID, and maps them to a session key and partition without
     /// reading the disk. Uses the hash secret whose record is in memory, or else the current secret.
     /// [`Self::resolve_stored_target`] checks the disk too.
-    pub(super) fn resolve_target(&self, namespace: &str, id: &str) -> Result<Target, Failure> {
+    pub(super) fn resolve_target(&self, namespace: &str, id: &str) -> Result<SessionTarget, Failure> {
         check_namespace(namespace)?;
-        let id = ids::parse(id)?;
-        let current = self.target_for_secret(&self.id_secrets.current, namespace, id);
-        if self.id_secrets.alternates.is_empty() || self.is_in_memory(&current) {
+        let id = ids::parse_session_id(id)?;
+        let current = self.target_for_secret(&self.id_secrets.current_secret, namespace, id);
+        if self.id_secrets.alternate_secrets.is_empty() || self.is_record_in_memory(&current) {
             return Ok(current);
         }
-        let mut others =
-            self.id_secrets.alternates.iter().map(|secret| self.target_for_secret(secret, namespace, id));
-        Ok(others.find(|other| self.is_in_memory(other)).unwrap_or(current))
+        let mut others = self
+            .id_secrets
+            .alternate_secrets
+            .iter()
+            .map(|secret| self.target_for_secret(secret, namespace, id));
+        Ok(others.find(|other| self.is_record_in_memory(other)).unwrap_or(current))
     }
 
     /// Maps a session ID to its key and partition for the fast path. Returns `None` if the ID is invalid, if
     /// this node cannot serve the session now, or if only a disk read can tell which secret hashed the ID.
-    pub(super) fn resolve_local_target(&self, namespace: &str, id: &str) -> Option<Target> {
+    pub(super) fn resolve_local_target(&self, namespace: &str, id: &str) -> Option<SessionTarget> {
         let target = self.resolve_target(namespace, id).ok()?;
-        let is_secret_known = self.id_secrets.alternates.is_empty() || self.is_in_memory(&target);
+        let is_secret_known =
+            self.id_secrets.alternate_secrets.is_empty() || self.is_record_in_memory(&target);
         let is_served = self.coordinator.router.serves_partition(target.partition)
-            && self.coordinator.engine.is_current();
+            && self.coordinator.engine.is_caught_up();
         (is_secret_known && is_served).then_some(target)
     }
 
     /// Maps a session ID to its key and partition, reading the disk if necessary to find out which secret
     /// hashed the ID.
-    pub(super) async fn resolve_stored_target(&self, namespace: &str, id: &str) -> Result<Target, Failure> {
+    pub(super) async fn resolve_stored_target(
+        &self,
+        namespace: &str,
+        id: &str,
+    ) -> Result<SessionTarget, Failure> {
         let found = self.resolve_target(namespace, id)?;
-        if self.id_secrets.alternates.is_empty() || self.is_in_memory(&found) {
+        if self.id_secrets.alternate_secrets.is_empty() || self.is_record_in_memory(&found) {
             return Ok(found);
         }
         for target in self.targets_for_all_secrets(namespace, id)? {
@@ -82,26 +92,30 @@ impl Service {
     }
 
     /// Returns every session key and partition that a session ID may map to, one for each hash secret.
-    fn targets_for_all_secrets(&self, namespace: &str, id: &str) -> Result<Vec<Target>, Failure> {
+    fn targets_for_all_secrets(&self, namespace: &str, id: &str) -> Result<Vec<SessionTarget>, Failure> {
         check_namespace(namespace)?;
-        let id = ids::parse(id)?;
+        let id = ids::parse_session_id(id)?;
         Ok(self.id_secrets.iter().map(|secret| self.target_for_secret(secret, namespace, id)).collect())
     }
 
     /// Maps the ID of a new session to its key and partition, using the current hash secret.
-    pub(super) fn new_session_target(&self, namespace: &str, first_id: &str) -> Target {
+    pub(super) fn new_session_target(&self, namespace: &str, original_id: &str) -> SessionTarget {
         self.target_for_secret(
-            &self.id_secrets.current,
+            &self.id_secrets.current_secret,
             namespace,
-            PresentedId { first_id, rotation_secret: None },
+            PresentedId { original_id, rotation_secret: None },
         )
     }
 
     /// Returns the session keys that a session ID may map to, one for each hash secret, with the most likely
     /// first. If the session's record is in memory, returns only its key.
-    pub(super) async fn candidate_targets(&self, namespace: &str, id: &str) -> Result<Vec<Target>, Failure> {
+    pub(super) async fn candidate_targets(
+        &self,
+        namespace: &str,
+        id: &str,
+    ) -> Result<Vec<SessionTarget>, Failure> {
         let target = self.resolve_target(namespace, id)?;
-        if self.id_secrets.alternates.is_empty() || self.is_in_memory(&target) {
+        if self.id_secrets.alternate_secrets.is_empty() || self.is_record_in_memory(&target) {
             return Ok(vec![target]);
         }
         self.targets_with_stored_first(namespace, id).await
@@ -109,25 +123,33 @@ impl Service {
 
     /// Returns the session keys that a session ID may map to in the permit's namespace, one for each hash
     /// secret. A key that has a record on this node comes first.
-    pub async fn find_targets(&self, permit: &Permit<'_>, id: &str) -> Result<Vec<Target>, Failure> {
+    pub async fn find_candidate_targets(
+        &self,
+        permit: &Permit<'_>,
+        id: &str,
+    ) -> Result<Vec<SessionTarget>, Failure> {
         self.targets_with_stored_first(permit.namespace(), id).await
     }
 
-    async fn targets_with_stored_first(&self, namespace: &str, id: &str) -> Result<Vec<Target>, Failure> {
+    async fn targets_with_stored_first(
+        &self,
+        namespace: &str,
+        id: &str,
+    ) -> Result<Vec<SessionTarget>, Failure> {
         let stored = self.resolve_stored_target(namespace, id).await?;
         let others =
             self.targets_for_all_secrets(namespace, id)?.into_iter().filter(|other| *other != stored);
         Ok(std::iter::once(stored).chain(others).collect())
     }
 
-    fn target_for_secret(&self, secret: &[u8; 32], namespace: &str, id: PresentedId<'_>) -> Target {
-        let key = Key::derive(secret, namespace, id.first_id);
-        let hash_rotation_secret = |shown| SecretHash::derive(secret, namespace, id.first_id, &shown);
-        let shown = id.rotation_secret.map_or(SecretHash::FIRST, hash_rotation_secret);
-        Target { key, partition: key.partition(self.coordinator.partition_count), shown }
+    fn target_for_secret(&self, secret: &[u8; 32], namespace: &str, id: PresentedId<'_>) -> SessionTarget {
+        let key = Key::derive(secret, namespace, id.original_id);
+        let hash_rotation_secret = |shown| SecretHash::derive(secret, namespace, id.original_id, &shown);
+        let shown = id.rotation_secret.map_or(SecretHash::ORIGINAL_ID, hash_rotation_secret);
+        SessionTarget { key, partition: key.partition(self.coordinator.partition_count), shown }
     }
 
-    fn is_in_memory(&self, target: &Target) -> bool {
-        matches!(self.coordinator.engine.try_read_state(target.key), Some(Some(_)))
+    fn is_record_in_memory(&self, target: &SessionTarget) -> bool {
+        matches!(self.coordinator.engine.try_read_encoded_state(target.key), Some(Some(_)))
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::Engine;
 use super::error::EngineError;
-use super::shared::Shared;
+use super::shared::EngineShared;
 
 /// The result of comparing this node's wall clock with its peers' clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -77,71 +77,74 @@ impl From<ClockError> for EngineError {
 }
 
 /// The sentinel that stands for `None` in the atomic `ClockGuard::expected_wall_minus_monotonic_ms`.
-const NO_EXPECTED_MS: i64 = i64::MIN;
+const NO_EXPECTED_CLOCK_DIFFERENCE: i64 = i64::MIN;
 
 /// The result of the latest comparison with the peers' clocks, mirrored in atomics so that every request can
 /// check it without a lock.
 pub(super) struct ClockGuard {
-    offset_max_ms: u64,
+    clock_offset_max_ms: u64,
     is_out_of_sync: AtomicBool,
-    is_waiting: AtomicBool,
-    is_agreed: AtomicBool,
+    is_waiting_for_peers: AtomicBool,
+    agrees_with_majority: AtomicBool,
     /// The expected difference between the wall clock and the monotonic clock in milliseconds, or
     /// `NO_EXPECTED_CLOCK_DIFFERENCE` if there is no expectation.
-    expected_ms: AtomicI64,
-    verdict: watch::Sender<ClockVerdict>,
+    expected_wall_minus_monotonic_ms: AtomicI64,
+    verdict_sender: watch::Sender<ClockVerdict>,
 }
 
 impl ClockGuard {
-    pub(super) fn new(offset_max_ms: u64) -> Self {
+    pub(super) fn new(clock_offset_max_ms: u64) -> Self {
         Self {
-            offset_max_ms,
+            clock_offset_max_ms,
             is_out_of_sync: AtomicBool::new(false),
-            is_waiting: AtomicBool::new(false),
-            is_agreed: AtomicBool::new(false),
-            expected_ms: AtomicI64::new(NO_EXPECTED_MS),
-            verdict: watch::Sender::default(),
+            is_waiting_for_peers: AtomicBool::new(false),
+            agrees_with_majority: AtomicBool::new(false),
+            expected_wall_minus_monotonic_ms: AtomicI64::new(NO_EXPECTED_CLOCK_DIFFERENCE),
+            verdict_sender: watch::Sender::default(),
         }
     }
 
     fn set_verdict(&self, verdict: ClockVerdict) {
-        self.expected_ms.store(verdict.expected_ms.unwrap_or(NO_EXPECTED_MS), Ordering::Relaxed);
+        self.expected_wall_minus_monotonic_ms
+            .store(verdict.expected_ms.unwrap_or(NO_EXPECTED_CLOCK_DIFFERENCE), Ordering::Relaxed);
         self.is_out_of_sync.store(verdict.state == ClockState::Off, Ordering::Relaxed);
-        self.is_waiting.store(verdict.state == ClockState::Waiting, Ordering::Relaxed);
-        self.is_agreed.store(verdict.state == ClockState::Agreed, Ordering::Relaxed);
-        let previous_state = self.verdict.send_replace(verdict).state;
+        self.is_waiting_for_peers.store(verdict.state == ClockState::Waiting, Ordering::Relaxed);
+        self.agrees_with_majority.store(verdict.state == ClockState::Agreed, Ordering::Relaxed);
+        let previous_state = self.verdict_sender.send_replace(verdict).state;
         if previous_state != verdict.state {
             log_verdict(verdict);
         }
     }
 
     /// Returns the wall clock time in milliseconds, or an error if the clock cannot be trusted.
-    fn check(&self, now: Now) -> Result<u64, ClockError> {
-        if self.is_waiting.load(Ordering::Relaxed) {
+    fn trusted_wall_ms(&self, now: Now) -> Result<u64, ClockError> {
+        if self.is_waiting_for_peers.load(Ordering::Relaxed) {
             return Err(ClockError::Waiting);
         }
         // The monotonic clock does not jump, so a change in the difference between the two clocks reveals a
         // wall clock jump.
-        let offset_ms = match self.expected_ms.load(Ordering::Relaxed) {
-            NO_EXPECTED_MS => 0,
+        let offset_ms = match self.expected_wall_minus_monotonic_ms.load(Ordering::Relaxed) {
+            NO_EXPECTED_CLOCK_DIFFERENCE => 0,
             expected_ms => now.wall_minus_monotonic_ms().saturating_sub(expected_ms),
         };
-        if self.is_out_of_sync.load(Ordering::Relaxed) || offset_ms.unsigned_abs() > self.offset_max_ms {
-            return Err(ClockError::Off { offset_ms, offset_max_ms: self.offset_max_ms });
+        if self.is_out_of_sync.load(Ordering::Relaxed) || offset_ms.unsigned_abs() > self.clock_offset_max_ms
+        {
+            return Err(ClockError::Off { offset_ms, offset_max_ms: self.clock_offset_max_ms });
         }
         Ok(now.wall_ms)
     }
 
     /// Returns whether a majority of clocks agrees with this node's clock.
-    pub(super) fn is_agreed(&self) -> bool {
-        self.is_agreed.load(Ordering::Relaxed)
+    pub(super) fn agrees_with_majority(&self) -> bool {
+        self.agrees_with_majority.load(Ordering::Relaxed)
     }
 
     /// Returns the wall clock time in milliseconds if it is safe to delete records based on it. Deletion is
     /// irreversible, so the clock must agree with the majority, unless this is the only node.
-    fn check_for_removal(&self, now: Now) -> Option<u64> {
-        let is_confirmed = matches!(self.verdict.borrow().state, ClockState::Agreed | ClockState::Alone);
-        self.check(now).ok().filter(|_| is_confirmed)
+    fn wall_ms_for_deletion(&self, now: Now) -> Option<u64> {
+        let is_confirmed =
+            matches!(self.verdict_sender.borrow().state, ClockState::Agreed | ClockState::Alone);
+        self.trusted_wall_ms(now).ok().filter(|_| is_confirmed)
     }
 }
 
@@ -169,7 +172,7 @@ fn log_verdict(verdict: ClockVerdict) {
 
 impl Engine {
     /// Sets the result of the latest comparison between this node's clock and its peers' clocks.
-    pub fn set_clock(&self, verdict: ClockVerdict) {
+    pub fn set_clock_verdict(&self, verdict: ClockVerdict) {
         self.shared.clock_guard.set_verdict(verdict);
     }
 
@@ -179,19 +182,19 @@ impl Engine {
     /// deadlock, because the task that updates it holds other locks that the caller may need next.
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {
-        self.shared.clock_guard.verdict.borrow().offset_ms
+        self.shared.clock_guard.verdict_sender.borrow().offset_ms
     }
 
     /// Subscribes to the results of comparing this node's clock with its peers' clocks.
     #[must_use]
     pub fn clock_verdicts(&self) -> watch::Receiver<ClockVerdict> {
-        self.shared.clock_guard.verdict.subscribe()
+        self.shared.clock_guard.verdict_sender.subscribe()
     }
 
     /// Returns the latest wall clock time that was recorded on disk before this startup, in milliseconds
     /// since the Unix epoch, or 0 if there is none.
     #[must_use]
-    pub fn earlier_wall_ms(&self) -> u64 {
+    pub fn previous_run_wall_ms(&self) -> u64 {
         self.shared.previous_run_wall_ms
     }
 
@@ -204,14 +207,28 @@ impl Engine {
     }
 }
 
-impl Shared {
+impl EngineShared {
     pub(super) fn trusted_wall_ms(&self) -> Result<u64, ClockError> {
-        self.clock_guard.check(self.env.clock.now())
+        self.clock_guard.trusted_wall_ms(self.env.clock.now())
     }
 
     /// Returns the wall clock time in milliseconds, or `None` if the clock is not verified well enough to
     /// delete records.
-    pub(super) fn removal_wall_ms(&self) -> Option<u64> {
-        self.clock_guard.check_for_removal(self.env.clock.now())
+    pub(super) fn wall_ms_for_deletion(&self) -> Option<u64> {
+        self.clock_guard.wall_ms_for_deletion(self.env.clock.now())
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `set_clock_verdict`")]
+    #[doc(hidden)]
+    pub fn set_clock(&self, verdict: ClockVerdict) {
+        self.set_clock_verdict(verdict)
+    }
+
+    #[deprecated(note = "renamed to `previous_run_wall_ms`")]
+    #[doc(hidden)]
+    pub fn earlier_wall_ms(&self) -> u64 {
+        self.previous_run_wall_ms()
     }
 }

@@ -106,7 +106,7 @@ impl Default for EngineConfig {
         Self {
             partition_count: 256,
             limits: SessionLimits::default(),
-            global_limits: SessionLimits::global(),
+            global_limits: SessionLimits::for_global_partition(),
             cache_bytes_max: 0,
             dirty_bytes_max: 0,
             checkpoint_interval_ms: 5_000,
@@ -160,7 +160,7 @@ impl EngineConfig {
 
     /// Returns the size limits for the records in `partition`.
     #[must_use]
-    pub fn limits_of(&self, partition: Partition) -> &SessionLimits {
+    pub fn limits_for_partition(&self, partition: Partition) -> &SessionLimits {
         if partition == Partition::global(self.partition_count) { &self.global_limits } else { &self.limits }
     }
 
@@ -198,5 +198,13 @@ impl EngineConfig {
             return invalid("log_disk_bytes_max", "must be at least four blocks of block_bytes_max");
         }
         Ok(())
+    }
+}
+
+impl EngineConfig {
+    #[deprecated(note = "renamed to `limits_for_partition`")]
+    #[doc(hidden)]
+    pub fn limits_of(&self, partition: Partition) -> &SessionLimits {
+        self.limits_for_partition(partition)
     }
 }

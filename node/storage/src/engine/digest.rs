@@ -16,12 +16,12 @@ pub struct PartitionDigest {
 
 impl PartitionDigest {
     /// Adds a record that the digest does not include yet.
-    pub(super) fn add(&mut self, key: &Key, state: &[u8]) {
+    pub(super) fn add_record(&mut self, key: &Key, state: &[u8]) {
         self.add_hash(hash_record(key, state));
     }
 
     /// Removes a record from the digest. `state` must be exactly the state that was added.
-    pub(super) fn remove(&mut self, key: &Key, state: &[u8]) {
+    pub(super) fn remove_record(&mut self, key: &Key, state: &[u8]) {
         self.remove_hash(hash_record(key, state));
     }
 
@@ -41,7 +41,7 @@ impl PartitionDigest {
     pub fn from_records<'a>(records: impl IntoIterator<Item = (&'a Key, &'a [u8])>) -> Self {
         let mut digest = Self::default();
         for (key, state) in records {
-            digest.add(key, state);
+            digest.add_record(key, state);
         }
         digest
     }

@@ -24,7 +24,7 @@ impl Default for FreshnessDeadline {
 impl Engine {
     /// Sets the time until which this node counts as caught up with its peers, and may serve requests.
     /// `until` is a reading of the monotonic clock.
-    pub fn set_current_until(&self, until: Duration) {
+    pub fn set_caught_up_until(&self, until: Duration) {
         let deadline = &self.shared.freshness_deadline;
         deadline
             .deadline_micros
@@ -34,13 +34,13 @@ impl Engine {
 
     /// Returns whether this node is caught up well enough with its peers to serve requests.
     #[must_use]
-    pub fn is_current(&self) -> bool {
+    pub fn is_caught_up(&self) -> bool {
         let micros = self.shared.freshness_deadline.deadline_micros.load(Ordering::Relaxed);
         micros == u64::MAX || self.shared.env.clock.monotonic() < Duration::from_micros(micros)
     }
 
     /// Waits until [`Self::is_caught_up`] returns `wanted`.
-    pub async fn wait_current(&self, wanted: bool) {
+    pub async fn wait_for_caught_up_state(&self, wanted: bool) {
         let mut changes = self.shared.freshness_deadline.deadline_sender.subscribe();
         loop {
             let remaining = changes.borrow_and_update().saturating_sub(self.shared.env.clock.monotonic());

@@ -78,12 +78,12 @@ pub use {
 
 use sojourn_model::session::{Key, Partition};
 
-use shared::Shared;
+use shared::EngineShared;
 
 /// The storage engine for this node's sessions. It is shared as `Arc<Engine>`, and dropping the last
 /// reference stops the background workers.
 pub struct Engine {
-    shared: Arc<Shared>,
+    shared: Arc<EngineShared>,
 }
 
 impl Drop for Engine {
@@ -97,14 +97,14 @@ impl Engine {
     /// estimate is incomplete until the periodic sweep has scanned every partition once.
     #[must_use]
     pub fn namespace_usage(&self, namespace: &str) -> NamespaceUsage {
-        self.shared.usage_tracker.lock().usage(namespace)
+        self.shared.namespace_usage_tracker.lock().usage(namespace)
     }
 
     /// Returns the namespaces in which [`Self::namespace_usage`] has counted sessions. A namespace whose
     /// sessions were recently created on other nodes may be missing.
     #[must_use]
     pub fn namespaces(&self) -> Vec<String> {
-        self.shared.usage_tracker.lock().namespaces()
+        self.shared.namespace_usage_tracker.lock().namespaces()
     }
 
     /// Returns the partition that `key` belongs to.
@@ -121,8 +121,8 @@ impl Engine {
 
     /// Returns the in-memory summary of the global partition, which stores policies and global logouts. The
     /// summary shows when a request can skip reading that partition's records.
-    pub fn global_filter(&self) -> &partition::GlobalFilter {
-        &self.shared.global_filter
+    pub fn global_partition_filter(&self) -> &partition::GlobalPartitionFilter {
+        &self.shared.global_partition_filter
     }
 }
 

@@ -21,51 +21,51 @@ pub(super) type UsageByNamespace = BTreeMap<Box<str>, NamespaceUsage>;
 
 /// The usage estimates of all namespaces, per partition and in total.
 #[derive(Debug, Default)]
-pub(super) struct UsageTracker {
-    by_partition: BTreeMap<Partition, UsageByNamespace>,
-    total: UsageByNamespace,
+pub(super) struct NamespaceUsageTracker {
+    usage_by_partition: BTreeMap<Partition, UsageByNamespace>,
+    total_usage: UsageByNamespace,
 }
 
-impl UsageTracker {
+impl NamespaceUsageTracker {
     /// Replaces a partition's usage estimates with the exact counts from a full scan of that partition.
-    pub(super) fn record_sweep(&mut self, partition: Partition, counts: UsageByNamespace) {
-        for (namespace, previous) in self.by_partition.remove(&partition).unwrap_or_default() {
-            subtract_usage(&mut self.total, &namespace, previous);
+    pub(super) fn set_partition_usage(&mut self, partition: Partition, counts: UsageByNamespace) {
+        for (namespace, previous) in self.usage_by_partition.remove(&partition).unwrap_or_default() {
+            subtract_usage(&mut self.total_usage, &namespace, previous);
         }
         for (namespace, swept) in &counts {
-            add_usage(&mut self.total, namespace, *swept);
+            add_usage(&mut self.total_usage, namespace, *swept);
         }
         if !counts.is_empty() {
-            self.by_partition.insert(partition, counts);
+            self.usage_by_partition.insert(partition, counts);
         }
     }
 
     /// Adds a session that this node has created to the usage of `namespace`. `bytes` is the size of the
     /// session's record.
-    pub(super) fn record_created(&mut self, partition: Partition, namespace: &str, bytes: u64) {
+    pub(super) fn add_session(&mut self, partition: Partition, namespace: &str, bytes: u64) {
         let session_usage = NamespaceUsage { sessions: 1, bytes };
-        add_usage(self.by_partition.entry(partition).or_default(), namespace, session_usage);
-        add_usage(&mut self.total, namespace, session_usage);
+        add_usage(self.usage_by_partition.entry(partition).or_default(), namespace, session_usage);
+        add_usage(&mut self.total_usage, namespace, session_usage);
     }
 
     /// Subtracts a session that this node has revoked or deleted from the usage of `namespace`. Does nothing
     /// if the partition has no sessions counted for that namespace.
-    pub(super) fn record_ended(&mut self, partition: Partition, namespace: &str) {
-        let Some(counts) = self.by_partition.get_mut(&partition) else { return };
+    pub(super) fn subtract_session(&mut self, partition: Partition, namespace: &str) {
+        let Some(counts) = self.usage_by_partition.get_mut(&partition) else { return };
         let Some(usage) = counts.get(namespace).filter(|usage| usage.sessions > 0) else { return };
         // The record is already gone, so assume that it had the average size.
         let session_usage = NamespaceUsage { sessions: 1, bytes: usage.bytes / usage.sessions };
         subtract_usage(counts, namespace, session_usage);
-        subtract_usage(&mut self.total, namespace, session_usage);
+        subtract_usage(&mut self.total_usage, namespace, session_usage);
     }
 
     pub(super) fn namespaces(&self) -> Vec<String> {
-        self.total.keys().map(ToString::to_string).collect()
+        self.total_usage.keys().map(ToString::to_string).collect()
     }
 
     /// Returns the estimated usage of `namespace` across all partitions.
     pub(super) fn usage(&self, namespace: &str) -> NamespaceUsage {
-        self.total.get(namespace).copied().unwrap_or_default()
+        self.total_usage.get(namespace).copied().unwrap_or_default()
     }
 }
 
@@ -104,41 +104,41 @@ mod tests {
 
     #[test]
     fn sweep_corrects_estimates_from_writes() {
-        let mut population = UsageTracker::default();
+        let mut population = NamespaceUsageTracker::default();
         let one = Partition(1);
         let two = Partition(2);
-        population.record_sweep(
+        population.set_partition_usage(
             one,
             UsageByNamespace::from([("shop".into(), usage(7, 700)), ("blog".into(), usage(1, 9))]),
         );
-        population.record_created(two, "shop", 50);
-        population.record_ended(one, "blog");
-        population.record_ended(two, "blog");
+        population.add_session(two, "shop", 50);
+        population.subtract_session(one, "blog");
+        population.subtract_session(two, "blog");
         assert_eq!((population.usage("shop"), population.usage("blog")), (usage(8, 750), usage(0, 0)));
-        population.record_ended(one, "shop");
+        population.subtract_session(one, "shop");
         assert_eq!(population.usage("shop"), usage(7, 650));
-        population.record_sweep(one, UsageByNamespace::from([("shop".into(), usage(2, 10))]));
+        population.set_partition_usage(one, UsageByNamespace::from([("shop".into(), usage(2, 10))]));
         assert_eq!(population.usage("shop"), usage(3, 60));
-        population.record_sweep(one, UsageByNamespace::new());
-        population.record_sweep(two, UsageByNamespace::new());
-        assert!(population.total.is_empty() && population.by_partition.is_empty());
+        population.set_partition_usage(one, UsageByNamespace::new());
+        population.set_partition_usage(two, UsageByNamespace::new());
+        assert!(population.total_usage.is_empty() && population.usage_by_partition.is_empty());
     }
 
     proptest! {
         #[test]
         fn total_equals_sum_of_partitions(steps in prop::collection::vec((0..3_u16, 0..3_u8, 0..4_u64), 0..60)) {
-            let mut population = UsageTracker::default();
+            let mut population = NamespaceUsageTracker::default();
             for (partition, step, count) in steps {
                 let partition = Partition(partition);
                 match step {
-                    0 => population.record_created(partition, "shop", 10 * count),
-                    1 => population.record_ended(partition, "shop"),
+                    0 => population.add_session(partition, "shop", 10 * count),
+                    1 => population.subtract_session(partition, "shop"),
                     _ if count > 0 => {
-                        population.record_sweep(partition, UsageByNamespace::from([("shop".into(), usage(count, 7 * count))]));
+                        population.set_partition_usage(partition, UsageByNamespace::from([("shop".into(), usage(count, 7 * count))]));
                     }
-                    _ => population.record_sweep(partition, UsageByNamespace::new()),
+                    _ => population.set_partition_usage(partition, UsageByNamespace::new()),
                 }
-                let held = || population.by_partition.values().filter_map(|counts| counts.get("shop"));
+                let held = || population.usage_by_partition.values().filter_map(|counts| counts.get("shop"));
                 let sum = usage(held().map(|it| it.sessions).sum(), held().map(|it| it.bytes).sum());
                 prop_assert_eq!(population.usage("shop"), sum);
             }

@@ -10,20 +10,20 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::EngineConfig;
-use super::checkpoint::rollback::RollbackDetector;
+use super::checkpoint::rollback::DiskRollbackDetector;
 use super::clock::ClockGuard;
-use super::disk::load::ReadQueue;
+use super::disk::load::DiskReadQueue;
 use super::error::EngineError;
-use super::feeds::commits::CommitRing;
+use super::feeds::commits::CommitRingBuffer;
 use super::feeds::ended_cache::EndedSessionCache;
 use super::feeds::key_feed::KeyQueue;
 use super::freshness::FreshnessDeadline;
-use super::log::Log;
-use super::namespace_usage::UsageTracker;
-use super::partition::{GlobalFilter, PartitionState};
-use super::remote::deferred::DeferredWrites;
-use super::stats::Counters;
-use super::write::throttle::Throttle;
+use super::log::ReplicationLog;
+use super::namespace_usage::NamespaceUsageTracker;
+use super::partition::{GlobalPartitionFilter, PartitionState};
+use super::remote::deferred::DeferredWriteQueue;
+use super::stats::EventCounters;
+use super::write::throttle::WriteThrottle;
 use crate::store::Store;
 
 /// A partition's state behind its mutex, with a notifier for the tasks that wait on the partition.
@@ -31,33 +31,33 @@ pub(super) struct PartitionCell {
     pub(super) state: Mutex<PartitionState>,
     /// Notified when the partition's version vector advances. Also notified when the data of a partition that
     /// moved to other nodes has been deleted, after which the partition accepts data again.
-    pub(super) vector_advanced: Notify,
+    pub(super) vector_advanced_notify: Notify,
 }
 
 /// The engine's state, which request handlers and background workers share.
-pub(super) struct Shared {
+pub(super) struct EngineShared {
     pub(super) store: Arc<dyn Store>,
     pub(super) config: EngineConfig,
     pub(super) decode_limits: DecodeLimits,
     pub(super) env: Environment,
     /// The partitions, indexed by number. The last one is the global partition.
     pub(super) partition_cells: Vec<PartitionCell>,
-    pub(super) global_filter: Arc<GlobalFilter>,
-    pub(super) log: Log,
-    pub(super) commits: Arc<CommitRing>,
+    pub(super) global_partition_filter: Arc<GlobalPartitionFilter>,
+    pub(super) log: ReplicationLog,
+    pub(super) commit_buffer: Arc<CommitRingBuffer>,
     /// The keys of partial records: those for which this node has only some writes, and not the full state.
     /// Replication fetches their full state from peers.
-    pub(super) partial_keys: Arc<KeyQueue>,
+    pub(super) partial_record_queue: Arc<KeyQueue>,
     /// The keys of sessions that have exceeded their idle timeout on this node. Replication asks the other
     /// replicas whether they have seen a later use.
-    pub(super) idle_keys: Arc<KeyQueue>,
-    pub(super) ended_cache: EndedSessionCache,
+    pub(super) idle_session_queue: Arc<KeyQueue>,
+    pub(super) ended_session_cache: EndedSessionCache,
     /// The number of times that a partition's version vector has changed without a new log entry, for example
     /// through a transfer from a peer.
-    pub(super) unlogged_advance_count: AtomicU64,
-    pub(super) deferred_writes: Mutex<DeferredWrites>,
-    pub(super) deferred_write_added: Notify,
-    pub(super) hlc: Mutex<Hlc>,
+    pub(super) out_of_band_vector_change_count: AtomicU64,
+    pub(super) deferred_writes: Mutex<DeferredWriteQueue>,
+    pub(super) deferred_write_notify: Notify,
+    pub(super) hybrid_clock: Mutex<Hlc>,
     /// The latest wall clock time that was found on disk at startup, in milliseconds since the Unix epoch.
     pub(super) previous_run_wall_ms: u64,
     pub(super) clock_guard: ClockGuard,
@@ -69,28 +69,31 @@ pub(super) struct Shared {
     /// The memory used by records that are waiting for a checkpoint, in bytes.
     pub(super) dirty_bytes: AtomicUsize,
     /// The index of the next partition to evict records from, modulo the number of partitions.
-    pub(super) eviction_cursor: AtomicUsize,
-    pub(super) read_queue: Mutex<ReadQueue>,
-    pub(super) counters: Counters,
-    pub(super) throttle: Throttle,
+    pub(super) next_eviction_partition_index: AtomicUsize,
+    pub(super) disk_read_queue: Mutex<DiskReadQueue>,
+    pub(super) event_counters: EventCounters,
+    pub(super) write_throttle: WriteThrottle,
     pub(super) freshness_deadline: FreshnessDeadline,
-    pub(super) rollback_detector: RollbackDetector,
-    pub(super) usage_tracker: Mutex<UsageTracker>,
-    pub(super) checkpoint_requested: Notify,
+    pub(super) rollback_detector: DiskRollbackDetector,
+    pub(super) namespace_usage_tracker: Mutex<NamespaceUsageTracker>,
+    pub(super) checkpoint_request_notify: Notify,
     /// Notified when a checkpoint has written a partition, has synced the store or has failed. Also notified
     /// at shutdown.
-    pub(super) checkpoint_progress: Notify,
+    pub(super) checkpoint_progress_notify: Notify,
     /// Held during a checkpoint, and by any operation that must not run concurrently with a checkpoint.
     pub(super) checkpoint_lock: tokio::sync::Mutex<()>,
     pub(super) stop_token: CancellationToken,
 }
 
-impl Shared {
+impl EngineShared {
     pub(super) fn partition_cell(&self, partition: Partition) -> Option<&PartitionCell> {
         self.partition_cells.get(usize::from(partition.0))
     }
 
-    pub(super) fn cell_for_key(&self, key: &Key) -> Result<(Partition, &PartitionCell), EngineError> {
+    pub(super) fn partition_cell_for_key(
+        &self,
+        key: &Key,
+    ) -> Result<(Partition, &PartitionCell), EngineError> {
         let partition = key.partition(self.config.partition_count);
         let cell = self.partition_cell(partition).ok_or_else(|| unknown_partition_error(partition))?;
         Ok((partition, cell))
@@ -98,7 +101,7 @@ impl Shared {
 
     /// Runs `operation` while holding the partition's lock, and then updates the engine's totals of cached
     /// and dirty bytes.
-    pub(super) fn with_partition<T>(
+    pub(super) fn with_partition_lock<T>(
         &self,
         cell: &PartitionCell,
         operation: impl FnOnce(&mut PartitionState) -> T,
@@ -118,7 +121,7 @@ impl Shared {
         // makes the request.
         let checkpoint_threshold = self.config.dirty_bytes_max() / 16 * 15;
         if dirty_before < checkpoint_threshold && dirty_after >= checkpoint_threshold {
-            self.checkpoint_requested.notify_one();
+            self.checkpoint_request_notify.notify_one();
         }
         result
     }

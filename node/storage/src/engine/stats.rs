@@ -6,12 +6,12 @@ use super::Engine;
 
 /// Event counters, which start at zero when the engine is opened.
 #[derive(Default)]
-pub(super) struct Counters {
+pub(super) struct EventCounters {
     pub(super) rejected_entries: AtomicU64,
     pub(super) corrupt_records: AtomicU64,
     pub(super) disk_reads: AtomicU64,
     pub(super) throttled_writes: AtomicU64,
-    pub(super) lapsed_sessions: AtomicU64,
+    pub(super) idle_timed_out_sessions: AtomicU64,
     pub(super) expired_sessions: AtomicU64,
 }
 
@@ -55,25 +55,25 @@ impl Engine {
     #[must_use]
     pub fn stats(&self) -> EngineStats {
         let shared = &self.shared;
-        let (log_disk_bytes, log_pending_bytes) = shared.log.disk_and_pending_bytes();
+        let (log_disk_bytes, log_pending_bytes) = shared.log.disk_and_unwritten_bytes();
         let mut stats = EngineStats {
             cache_bytes: shared.cache_bytes.load(Ordering::Relaxed) as u64,
             dirty_bytes: shared.dirty_bytes.load(Ordering::Relaxed) as u64,
             log_disk_bytes,
             log_pending_bytes: log_pending_bytes as u64,
-            held_bytes: shared.deferred_writes.lock().bytes() as u64,
-            corrupt_records: shared.counters.corrupt_records.load(Ordering::Relaxed),
-            refused_entries: shared.counters.rejected_entries.load(Ordering::Relaxed),
-            disk_reads: shared.counters.disk_reads.load(Ordering::Relaxed),
-            throttled_writes: shared.counters.throttled_writes.load(Ordering::Relaxed),
-            lapsed_sessions: shared.counters.lapsed_sessions.load(Ordering::Relaxed),
-            expired_sessions: shared.counters.expired_sessions.load(Ordering::Relaxed),
+            held_bytes: shared.deferred_writes.lock().queued_bytes() as u64,
+            corrupt_records: shared.event_counters.corrupt_records.load(Ordering::Relaxed),
+            refused_entries: shared.event_counters.rejected_entries.load(Ordering::Relaxed),
+            disk_reads: shared.event_counters.disk_reads.load(Ordering::Relaxed),
+            throttled_writes: shared.event_counters.throttled_writes.load(Ordering::Relaxed),
+            lapsed_sessions: shared.event_counters.idle_timed_out_sessions.load(Ordering::Relaxed),
+            expired_sessions: shared.event_counters.expired_sessions.load(Ordering::Relaxed),
             ..EngineStats::default()
         };
         for cell in &shared.partition_cells {
             let state = cell.state.lock();
             stats.records += state.record_count();
-            stats.partial_records += state.partial_keys().len() as u64;
+            stats.partial_records += state.partial_record_keys().len() as u64;
         }
         stats
     }

@@ -111,7 +111,7 @@ impl TestNode {
         };
         let engine = Engine::open(store, self.config.clone(), env).unwrap();
         engine.set_replica(ReplicaId(self.replica_id));
-        engine.start();
+        engine.start_workers();
         engine
     }
 
@@ -128,7 +128,7 @@ pub fn advance_clock(node: &TestNode, ms: u64) {
 
 /// Marks the engine's clock as trusted, so that the engine may delete expired records.
 pub fn trust_clock(engine: &Engine) {
-    engine.set_clock(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
+    engine.set_clock_verdict(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
 }
 
 pub fn key(number: u8) -> Key {
@@ -196,7 +196,7 @@ pub async fn recompute_digest(engine: &Engine, partition: Partition) -> Partitio
 pub async fn all_log_entries(engine: &Engine) -> Vec<LogEntry> {
     let mut entries = Vec::new();
     for partition in [Partition(0), Partition(1)] {
-        for origin in engine.vector(partition).dots.keys() {
+        for origin in engine.advertised_vector(partition).dots.keys() {
             let mut seq = 0;
             loop {
                 let page = engine.read_origin_entries(partition, *origin, seq, 2_000).await.unwrap();
@@ -216,11 +216,12 @@ impl Engine {
         &self,
         partition: Partition,
         origin: Origin,
-        after: u64,
+        after_seq: u64,
         bytes_max: usize,
     ) -> Result<Vec<LogEntry>, &'static str> {
-        let page = self.read_log(&[LogRange { partition, origin, after, until: u64::MAX }], bytes_max).await;
-        if page.entries.is_empty() && !page.truncated.is_empty() {
+        let page =
+            self.read_log(&[LogRange { partition, origin, after_seq, last_seq: u64::MAX }], bytes_max).await;
+        if page.entries.is_empty() && !page.truncated_partitions.is_empty() {
             Err("truncated")
         } else {
             Ok(page.entries)

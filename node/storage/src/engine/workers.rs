@@ -12,15 +12,15 @@ use super::checkpoint::CheckpointPacing;
 use super::cleanup::release;
 use super::cleanup::schedule::SweepSchedule;
 use super::error::EngineError;
-use super::shared::Shared;
+use super::shared::EngineShared;
 
 /// How often to check whether the wall clock has caught up with replicated writes that were deferred because
 /// of a future timestamp, in milliseconds.
-const DEFERRED_POLL_INTERVAL_MS: u64 = 50;
+const DEFERRED_WRITE_POLL_INTERVAL_MS: u64 = 50;
 
 impl Engine {
     /// Starts the background workers. Call this once, on the runtime that should run them.
-    pub fn start(&self) {
+    pub fn start_workers(&self) {
         let shared = &self.shared;
         shared.spawn_worker("engine log", run_log_writer(Arc::clone(shared)));
         shared.spawn_worker("engine checkpoint", run_checkpoint_loop(Arc::clone(shared)));
@@ -30,7 +30,7 @@ impl Engine {
         if !uncleared.is_empty() {
             shared.spawn_worker(
                 "engine released partitions",
-                release::run_release_cleanup(Arc::clone(shared), uncleared),
+                release::run_released_partition_cleanup(Arc::clone(shared), uncleared),
             );
         }
     }
@@ -41,7 +41,7 @@ impl Engine {
     /// # Errors
     /// Returns [`EngineError::Store`] if the disk fails.
     pub async fn persist(&self) -> Result<(), EngineError> {
-        self.shared.checkpoint().await
+        self.shared.run_checkpoint().await
     }
 
     /// Runs a final checkpoint and stops the workers. Later writes fail with a not-ready error.
@@ -55,11 +55,11 @@ impl Engine {
         }
         shared.log.mark_failed("the storage engine has shut down");
         shared.stop_token.cancel();
-        shared.checkpoint_progress.notify_waiters();
+        shared.checkpoint_progress_notify.notify_waiters();
     }
 }
 
-impl Shared {
+impl EngineShared {
     pub(super) fn spawn_worker(&self, name: &'static str, worker: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop_token.clone();
         self.env.spawn.spawn(
@@ -71,7 +71,7 @@ impl Shared {
     }
 }
 
-async fn run_log_writer(shared: Arc<Shared>) {
+async fn run_log_writer(shared: Arc<EngineShared>) {
     let interval = Duration::from_millis(shared.config.sync_interval_ms);
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -79,7 +79,7 @@ async fn run_log_writer(shared: Arc<Shared>) {
         let is_tick = tokio::select! {
             biased;
             _ = ticks.tick() => true,
-            () = shared.log.wait_for_work() => false,
+            () = shared.log.wait_for_writer_wakeup() => false,
         };
         let Some(work) = shared.log.take_write_job(is_tick) else { continue };
         let write = shared.run_blocking(move |shared| shared.log.run_write_job(&*shared.store, &work));
@@ -103,25 +103,25 @@ async fn run_log_writer(shared: Arc<Shared>) {
 /// The timeout is split into several short sleeps. If the whole machine is paused, only the current sleep
 /// expires, so the pause is not mistaken for a disk failure.
 async fn with_pause_tolerant_timeout<T>(work: impl Future<Output = T>, timeout: Duration) -> Option<T> {
-    const SLEEP_COUNT: u32 = 10;
+    const SLEEPS_PER_TIMEOUT: u32 = 10;
     tokio::pin!(work);
-    for _ in 0..SLEEP_COUNT {
+    for _ in 0..SLEEPS_PER_TIMEOUT {
         tokio::select! {
             biased;
             done = &mut work => return Some(done),
-            () = tokio::time::sleep(timeout / SLEEP_COUNT) => {}
+            () = tokio::time::sleep(timeout / SLEEPS_PER_TIMEOUT) => {}
         }
     }
     None
 }
 
-async fn run_checkpoint_loop(shared: Arc<Shared>) {
+async fn run_checkpoint_loop(shared: Arc<EngineShared>) {
     let interval = Duration::from_millis(shared.config.checkpoint_interval_ms);
     let mut pacing = CheckpointPacing::default();
     loop {
         tokio::select! {
             biased;
-            () = shared.checkpoint_requested.notified() => {}
+            () = shared.checkpoint_request_notify.notified() => {}
             () = tokio::time::sleep(interval) => {
                 let trimmed = shared.truncate_log_if_too_large().await;
                 // If trimming failed, run the checkpoint anyway, so that a disk failure takes the error path
@@ -132,11 +132,11 @@ async fn run_checkpoint_loop(shared: Arc<Shared>) {
             }
         }
         pacing = shared.new_checkpoint_pacing();
-        if let Err(error) = shared.checkpoint().await {
+        if let Err(error) = shared.run_checkpoint().await {
             sojourn_base::error!(%error, "checkpoint failed");
             // Wake the writers that are waiting for this checkpoint, so that they see that the engine is not
             // ready.
-            shared.checkpoint_progress.notify_waiters();
+            shared.checkpoint_progress_notify.notify_waiters();
             return;
         }
         // The checkpoint has unpinned the records that it wrote, so they can now be evicted.
@@ -145,13 +145,13 @@ async fn run_checkpoint_loop(shared: Arc<Shared>) {
     }
 }
 
-async fn run_deferred_write_loop(shared: Arc<Shared>) {
+async fn run_deferred_write_loop(shared: Arc<EngineShared>) {
     loop {
         if shared.deferred_writes.lock().is_empty() {
-            shared.deferred_write_added.notified().await;
+            shared.deferred_write_notify.notified().await;
         }
-        tokio::time::sleep(Duration::from_millis(DEFERRED_POLL_INTERVAL_MS)).await;
-        let ready_entries = shared.deferred_writes.lock().take_due(shared.env.clock.wall_ms());
+        tokio::time::sleep(Duration::from_millis(DEFERRED_WRITE_POLL_INTERVAL_MS)).await;
+        let ready_entries = shared.deferred_writes.lock().take_ready_entries(shared.env.clock.wall_ms());
         if ready_entries.is_empty() {
             continue;
         }
@@ -161,20 +161,28 @@ async fn run_deferred_write_loop(shared: Arc<Shared>) {
     }
 }
 
-async fn run_sweep_loop(shared: Arc<Shared>) {
+async fn run_sweep_loop(shared: Arc<EngineShared>) {
     let mut schedule = SweepSchedule::new(shared.config.sweep_interval_ms, shared.partition_cells.len());
     loop {
         let (partition_index, began_ms) = match schedule.next_due_sweep(shared.env.clock.wall_ms()) {
-            Ok(turn) => turn,
+            Ok(due_sweep) => due_sweep,
             Err(wait) => {
                 tokio::time::sleep(wait).await;
                 continue;
             }
         };
         let partition = Partition(u16::try_from(partition_index).unwrap_or(u16::MAX));
-        if let Err(error) = shared.sweep(partition, began_ms).await {
+        if let Err(error) = shared.sweep_partition(partition, began_ms).await {
             sojourn_base::debug!(%error, partition = partition.0, "cannot sweep a partition");
         }
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `start_workers`")]
+    #[doc(hidden)]
+    pub fn start(&self) {
+        self.start_workers()
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::StoreError;
 
 /// Returns a function that converts an I/O error into a `StoreError` that names the failed `operation`.
-pub(super) fn io_error(operation: &'static str) -> impl Fn(std::io::Error) -> StoreError {
+pub(super) fn io_error_mapper(operation: &'static str) -> impl Fn(std::io::Error) -> StoreError {
     move |error| StoreError::Io { doing: operation, detail: error.to_string() }
 }
 

@@ -5,16 +5,16 @@ use super::{Batch, Store, StoreError};
 
 /// The format version to assume for a data directory that has no stored version, because an early release
 /// created it.
-const UNVERSIONED_FORMAT: u32 = 1;
+const DEFAULT_FORMAT_VERSION: u32 = 1;
 
 /// Checks that this release supports the store's data format, and marks older data with the current format
 /// version. Data from a newer release is rejected without being modified.
 ///
 /// # Errors
 /// Fails if the data has a newer format, or if the disk fails.
-pub fn claim_format(store: &dyn Store) -> Result<(), StoreError> {
+pub fn check_and_upgrade_format_version(store: &dyn Store) -> Result<(), StoreError> {
     let FormatVersion(stored_version) =
-        FormatVersion::get(store)?.unwrap_or(FormatVersion(UNVERSIONED_FORMAT));
+        FormatVersion::get(store)?.unwrap_or(FormatVersion(DEFAULT_FORMAT_VERSION));
     if stored_version > FORMAT_VERSION {
         let detail = format!(
             "a newer release wrote it in format {stored_version}, but this release supports formats up to \
@@ -31,6 +31,12 @@ pub fn claim_format(store: &dyn Store) -> Result<(), StoreError> {
     Ok(())
 }
 
+#[deprecated(note = "renamed to `check_and_upgrade_format_version`")]
+#[doc(hidden)]
+pub fn claim_format(store: &dyn Store) -> Result<(), StoreError> {
+    check_and_upgrade_format_version(store)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -45,16 +51,16 @@ mod tests {
     #[test]
     fn unversioned_data_is_marked_with_current_format() {
         let store = SimDisk::new().open();
-        claim_format(&store).unwrap();
+        check_and_upgrade_format_version(&store).unwrap();
         assert_eq!(FormatVersion::get(&store).unwrap(), Some(FormatVersion(FORMAT_VERSION)));
-        claim_format(&store).unwrap();
+        check_and_upgrade_format_version(&store).unwrap();
     }
 
     #[test]
     fn rejects_newer_format_without_modifying_it() {
         let store = SimDisk::new().open();
         write_format_version(&store, FORMAT_VERSION + 1);
-        let message = claim_format(&store).unwrap_err().to_string();
+        let message = check_and_upgrade_format_version(&store).unwrap_err().to_string();
         assert!(message.contains("a newer release"), "{message}");
         assert_eq!(FormatVersion::get(&store).unwrap(), Some(FormatVersion(FORMAT_VERSION + 1)));
     }

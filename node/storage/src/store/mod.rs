@@ -17,7 +17,7 @@ mod contract;
 pub use config::StoreConfig;
 pub use encryption::{DiskKeys, EncryptedStore};
 pub use error::StoreError;
-pub use format::claim_format;
+pub use format::check_and_upgrade_format_version;
 pub use sim_store::{Crash, SimDisk, SimStore};
 pub use sled_store::{MaintenanceProgress, SledStore, StoreUsage, should_compact};
 
@@ -25,6 +25,11 @@ pub use sled_store::{MaintenanceProgress, SledStore, StoreUsage, should_compact}
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {self::encryption::SealedStore, self::sled_store::Progress};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::format::claim_format;
 
 /// Identifies one of the store's trees. Each tree is an ordered map from byte keys to byte values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -48,7 +53,7 @@ pub enum Tree {
 }
 
 impl Tree {
-    pub(super) const ALL: [Self; 6] =
+    pub(super) const ALL_TREES: [Self; 6] =
         [Self::Meta, Self::Log, Self::Records, Self::Partitions, Self::Raft, Self::Deltas];
 }
 

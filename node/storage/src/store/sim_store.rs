@@ -23,7 +23,7 @@ pub struct SimDisk {
 /// An open handle to a [`SimDisk`]. It becomes invalid when the disk crashes or is opened again.
 pub struct SimStore {
     disk: SimDisk,
-    open_epoch: u64,
+    handle_generation: u64,
 }
 
 /// The kind of a simulated crash, which determines how much unsynced data survives.
@@ -42,22 +42,22 @@ pub enum Crash {
 #[derive(Default)]
 struct DiskState {
     /// The data that reads see, including unsynced changes.
-    live: DiskContents,
-    durable: DiskContents,
+    visible_contents: DiskContents,
+    durable_contents: DiskContents,
     unsynced_batches: Vec<Batch>,
     /// The unsynced changes to the log, which is synced separately from the other trees.
-    unsynced_log: Vec<Change>,
+    unsynced_log_changes: Vec<Change>,
     /// A counter that increases each time the disk is opened or crashes. A `SimStore` handle is valid only
     /// while it has the current value.
-    open_epoch: u64,
+    handle_generation: u64,
     sync_error: Option<StoreError>,
-    faults: InjectedFaults,
+    injected_faults: InjectedFaults,
 }
 
 #[derive(Default)]
 struct InjectedFaults {
-    fail_next_sync: bool,
-    reads_and_writes_fail: bool,
+    should_fail_next_sync: bool,
+    should_fail_all_io: bool,
     capacity_bytes: Option<u64>,
 }
 
@@ -72,9 +72,9 @@ impl SimDisk {
     #[must_use]
     pub fn open(&self) -> SimStore {
         let mut state = self.state.lock();
-        state.open_epoch += 1;
+        state.handle_generation += 1;
         state.sync_error = None;
-        SimStore { disk: self.clone(), open_epoch: state.open_epoch }
+        SimStore { disk: self.clone(), handle_generation: state.handle_generation }
     }
 
     /// Simulates a power loss. `crash` determines how many unsynced batches and log changes survive. The
@@ -82,7 +82,7 @@ impl SimDisk {
     pub fn crash(&self, crash: Crash) {
         let mut state = self.state.lock();
         let unsynced = std::mem::take(&mut state.unsynced_batches);
-        let log = std::mem::take(&mut state.unsynced_log);
+        let log = std::mem::take(&mut state.unsynced_log_changes);
         let (surviving_batches, surviving_log_changes) = match crash {
             Crash::Clean => (0, 0),
             Crash::Torn { seed } => {
@@ -91,27 +91,30 @@ impl SimDisk {
             }
         };
         let changes = unsynced.into_iter().take(surviving_batches).flat_map(|batch| batch.changes);
-        apply_changes(&mut state.durable, changes.chain(log.into_iter().take(surviving_log_changes)));
-        state.live = state.durable.clone();
-        state.faults.fail_next_sync = false;
-        state.open_epoch += 1;
+        apply_changes(
+            &mut state.durable_contents,
+            changes.chain(log.into_iter().take(surviving_log_changes)),
+        );
+        state.visible_contents = state.durable_contents.clone();
+        state.injected_faults.should_fail_next_sync = false;
+        state.handle_generation += 1;
     }
 
     /// Makes the next sync fail, along with all later writes and syncs until the disk is reopened. A crash
     /// before that sync cancels the fault.
     pub fn fail_next_sync(&self) {
-        self.state.lock().faults.fail_next_sync = true;
+        self.state.lock().injected_faults.should_fail_next_sync = true;
     }
 
     /// Sets whether all reads and writes fail.
     pub fn set_failing(&self, failing: bool) {
-        self.state.lock().faults.reads_and_writes_fail = failing;
+        self.state.lock().injected_faults.should_fail_all_io = failing;
     }
 
     /// Sets the disk's capacity in bytes. Batches that would exceed it are rejected. `None` removes the
     /// limit.
-    pub fn set_bytes_max(&self, bytes_max: Option<u64>) {
-        self.state.lock().faults.capacity_bytes = bytes_max;
+    pub fn set_capacity_bytes(&self, bytes_max: Option<u64>) {
+        self.state.lock().injected_faults.capacity_bytes = bytes_max;
     }
 
     /// Flips one bit of a stored value, to simulate corruption. `bit` is taken modulo the value's length in
@@ -119,29 +122,35 @@ impl SimDisk {
     pub fn flip_bit(&self, tree: Tree, key: &[u8], bit: usize) -> bool {
         let mut state = self.state.lock();
         let location = (tree, key.to_vec());
-        let flipped = flip_stored_bit(&mut state.live, &location, bit);
-        flip_stored_bit(&mut state.durable, &location, bit) || flipped
+        let flipped = flip_stored_bit(&mut state.visible_contents, &location, bit);
+        flip_stored_bit(&mut state.durable_contents, &location, bit) || flipped
     }
 
     /// Returns an independent copy of the disk's current contents, like a disk snapshot. All data in the copy
     /// is durable.
     #[must_use]
     pub fn copy(&self) -> Self {
-        let live = self.state.lock().live.clone();
-        let state = DiskState { durable: live.clone(), live, ..DiskState::default() };
+        let visible_contents = self.state.lock().visible_contents.clone();
+        let state = DiskState {
+            durable_contents: visible_contents.clone(),
+            visible_contents,
+            ..DiskState::default()
+        };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
     /// Returns a copy of this disk, except that the contents of `tree` are taken from the disk `other`.
     #[must_use]
-    pub fn copy_with(&self, tree: Tree, other: &Self) -> Self {
+    pub fn copy_with_tree_from(&self, tree: Tree, other: &Self) -> Self {
         let copy = self.copy();
-        let other_contents = other.state.lock().live.clone();
+        let other_contents = other.state.lock().visible_contents.clone();
         {
             let mut state = copy.state.lock();
-            state.live.retain(|(entry_tree, _), _| *entry_tree != tree);
-            state.live.extend(other_contents.into_iter().filter(|((entry_tree, _), _)| *entry_tree == tree));
-            state.durable = state.live.clone();
+            state.visible_contents.retain(|(entry_tree, _), _| *entry_tree != tree);
+            state
+                .visible_contents
+                .extend(other_contents.into_iter().filter(|((entry_tree, _), _)| *entry_tree == tree));
+            state.durable_contents = state.visible_contents.clone();
         }
         copy
     }
@@ -150,38 +159,40 @@ impl SimDisk {
     #[must_use]
     pub fn keys(&self, tree: Tree) -> Vec<Vec<u8>> {
         let state = self.state.lock();
-        let tree_entries =
-            state.live.range((tree, Vec::new())..).take_while(|((entry_tree, _), _)| *entry_tree == tree);
+        let tree_entries = state
+            .visible_contents
+            .range((tree, Vec::new())..)
+            .take_while(|((entry_tree, _), _)| *entry_tree == tree);
         tree_entries.map(|((_, key), _)| key.clone()).collect()
     }
 
     /// Returns the total size of the disk's keys and values, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        total_bytes(&self.state.lock().live)
+        total_bytes(&self.state.lock().visible_contents)
     }
 
     /// Returns the number of unsynced batches plus unsynced log changes, all of which a crash could lose.
     #[must_use]
-    pub fn unsynced_batches(&self) -> usize {
+    pub fn unsynced_write_count(&self) -> usize {
         let state = self.state.lock();
-        state.unsynced_batches.len() + state.unsynced_log.len()
+        state.unsynced_batches.len() + state.unsynced_log_changes.len()
     }
 }
 
 impl SimStore {
     /// Runs `use_disk` on the disk's state. Fails instead if the disk has crashed or was reopened since this
     /// handle was created, or if all I/O is set to fail.
-    fn with_disk<T>(
+    fn with_disk_state<T>(
         &self,
         operation: &'static str,
         use_disk: impl FnOnce(&mut DiskState) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let mut state = self.disk.state.lock();
-        if state.open_epoch != self.open_epoch {
+        if state.handle_generation != self.handle_generation {
             return Err(simulated_io_error(operation, "the simulated disk was detached"));
         }
-        if state.faults.reads_and_writes_fail {
+        if state.injected_faults.should_fail_all_io {
             return Err(simulated_io_error(operation, "simulated I/O error"));
         }
         use_disk(&mut state)
@@ -190,17 +201,19 @@ impl SimStore {
 
 impl Store for SimStore {
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.with_disk("reading", |state| Ok(state.live.get(&(tree, key.to_vec())).cloned()))
+        self.with_disk_state("reading", |state| {
+            Ok(state.visible_contents.get(&(tree, key.to_vec())).cloned())
+        })
     }
 
     fn apply(&self, batch: Batch) -> Result<(), StoreError> {
-        self.with_disk("writing", |state| {
-            state.check_not_failed()?;
+        self.with_disk_state("writing", |state| {
+            state.check_no_earlier_sync_failure()?;
             let is_log_batch = batch.is_log_batch()?;
-            state.check_space(&batch)?;
-            apply_changes(&mut state.live, batch.changes.iter().cloned());
+            state.check_batch_fits(&batch)?;
+            apply_changes(&mut state.visible_contents, batch.changes.iter().cloned());
             if is_log_batch {
-                state.unsynced_log.extend(batch.changes);
+                state.unsynced_log_changes.extend(batch.changes);
             } else {
                 state.unsynced_batches.push(batch);
             }
@@ -213,8 +226,8 @@ impl Store for SimStore {
             return Ok(Vec::new());
         }
         let range = (tree, from.to_vec())..(tree, to.to_vec());
-        self.with_disk("scanning", |state| {
-            let entries = state.live.range(range).take(items_max);
+        self.with_disk_state("scanning", |state| {
+            let entries = state.visible_contents.range(range).take(items_max);
             Ok(entries.map(|((_, key), value)| (key.clone(), value.clone())).collect())
         })
     }
@@ -224,42 +237,42 @@ impl Store for SimStore {
         if to.is_empty() {
             return Ok(None);
         }
-        self.with_disk("scanning", |state| {
-            let last = state.live.range(range).next_back();
+        self.with_disk_state("scanning", |state| {
+            let last = state.visible_contents.range(range).next_back();
             Ok(last.map(|((_, key), value)| (key.clone(), value.clone())))
         })
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.with_disk("syncing", |state| {
-            state.check_sync()?;
+        self.with_disk_state("syncing", |state| {
+            state.fail_sync_if_injected()?;
             let unsynced = std::mem::take(&mut state.unsynced_batches);
-            apply_changes(&mut state.durable, unsynced.into_iter().flat_map(|batch| batch.changes));
+            apply_changes(&mut state.durable_contents, unsynced.into_iter().flat_map(|batch| batch.changes));
             Ok(())
         })
     }
 
     fn sync_log(&self) -> Result<(), StoreError> {
-        self.with_disk("syncing", |state| {
-            state.check_sync()?;
-            apply_changes(&mut state.durable, std::mem::take(&mut state.unsynced_log));
+        self.with_disk_state("syncing", |state| {
+            state.fail_sync_if_injected()?;
+            apply_changes(&mut state.durable_contents, std::mem::take(&mut state.unsynced_log_changes));
             Ok(())
         })
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
-        self.with_disk("measuring", |state| Ok(total_bytes(&state.live)))
+        self.with_disk_state("measuring", |state| Ok(total_bytes(&state.visible_contents)))
     }
 }
 
 impl DiskState {
-    fn check_not_failed(&self) -> Result<(), StoreError> {
+    fn check_no_earlier_sync_failure(&self) -> Result<(), StoreError> {
         self.sync_error.clone().map_or(Ok(()), Err)
     }
 
-    fn check_sync(&mut self) -> Result<(), StoreError> {
-        self.check_not_failed()?;
-        if std::mem::take(&mut self.faults.fail_next_sync) {
+    fn fail_sync_if_injected(&mut self) -> Result<(), StoreError> {
+        self.check_no_earlier_sync_failure()?;
+        if std::mem::take(&mut self.injected_faults.should_fail_next_sync) {
             let error = simulated_io_error("syncing", "simulated sync failure");
             self.sync_error = Some(error.clone());
             return Err(error);
@@ -267,8 +280,8 @@ impl DiskState {
         Ok(())
     }
 
-    fn check_space(&self, batch: &Batch) -> Result<(), StoreError> {
-        let Some(bytes_max) = self.faults.capacity_bytes else { return Ok(()) };
+    fn check_batch_fits(&self, batch: &Batch) -> Result<(), StoreError> {
+        let Some(bytes_max) = self.injected_faults.capacity_bytes else { return Ok(()) };
         let added: u64 = batch
             .changes
             .iter()
@@ -277,7 +290,7 @@ impl DiskState {
                 None => 0,
             })
             .sum();
-        if added > 0 && total_bytes(&self.live) + added > bytes_max {
+        if added > 0 && total_bytes(&self.visible_contents) + added > bytes_max {
             return Err(simulated_io_error("writing", "no space left on the simulated disk"));
         }
         Ok(())
@@ -306,4 +319,24 @@ fn total_bytes(contents: &DiskContents) -> u64 {
 
 fn simulated_io_error(operation: &'static str, detail: &str) -> StoreError {
     StoreError::Io { doing: operation, detail: detail.to_owned() }
+}
+
+impl SimDisk {
+    #[deprecated(note = "renamed to `set_capacity_bytes`")]
+    #[doc(hidden)]
+    pub fn set_bytes_max(&self, bytes_max: Option<u64>) {
+        self.set_capacity_bytes(bytes_max)
+    }
+
+    #[deprecated(note = "renamed to `copy_with_tree_from`")]
+    #[doc(hidden)]
+    pub fn copy_with(&self, tree: Tree, other: &Self) -> Self {
+        self.copy_with_tree_from(tree, other)
+    }
+
+    #[deprecated(note = "renamed to `unsynced_write_count`")]
+    #[doc(hidden)]
+    pub fn unsynced_batches(&self) -> usize {
+        self.unsynced_write_count()
+    }
 }

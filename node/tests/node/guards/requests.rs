@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use prost::Message;
-use sojourn_node::access::{METHODS, Role};
+use sojourn_node::access::{METHOD_ROLES, Role};
 use sojourn_proto::FILE_DESCRIPTOR_SET;
 
 use super::fixture::{ADMIN_USER, FOREIGN_NAMESPACE, OWN_NAMESPACE, SecuredNode, grant_toml};
@@ -71,7 +71,7 @@ async fn every_rpc_enforces_grants_and_rate_limits() {
         service.method.iter().map(move |method| format!("/{package}.{}/{}", service.name(), method.name()))
     });
     for path in &paths.collect::<Vec<_>>() {
-        let Some((_, role)) = METHODS.iter().find(|(known, _)| known == path) else {
+        let Some((_, role)) = METHOD_ROLES.iter().find(|(known, _)| known == path) else {
             let rejected = call_rpc(&fixture.node.channel, path, OWN_NAMESPACE).await.unwrap_err();
             assert_eq!(error_reason(&rejected), "NODE_CERTIFICATE_REQUIRED", "{path} has no role");
             continue;

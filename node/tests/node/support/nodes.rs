@@ -147,7 +147,8 @@ impl TestCluster {
         let key = ClusterKey::read(&config.keys.cluster_key_file).unwrap();
         let disk_keys = config.keys.disk_keys().unwrap();
         let store = Arc::new(
-            EncryptedStore::open_with(disk, &key.at_rest_key(), disk_keys.as_ref(), &env.rng).unwrap(),
+            EncryptedStore::open_with_disk_keys(disk, &key.at_rest_key(), disk_keys.as_ref(), &env.rng)
+                .unwrap(),
         );
         let stopping = shutdown_token.clone().cancelled_owned();
         let task = tokio::spawn(async move { run(config, env, store, stopping).await.unwrap() });

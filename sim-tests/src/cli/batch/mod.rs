@@ -1,8 +1,8 @@
 //! Runs many seeds in parallel on a pool of threads.
 
 mod progress;
+mod stats;
 mod summary;
-mod tally;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,19 +10,19 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 pub(crate) use self::progress::ProgressDisplay;
-pub(crate) use self::tally::BatchStats;
+pub(crate) use self::stats::BatchStats;
 
 /// How long to wait for a worker's result before emitting `BatchEvent::ProgressTimerElapsed`, so that the
 /// caller can refresh its progress display.
-const TICK_INTERVAL: Duration = Duration::from_millis(200);
+const PROGRESS_REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A notification from the worker pool to the calling thread.
 pub(crate) enum BatchEvent<T> {
     /// A worker finished one job. Contains the job's number, such as a seed, and its result.
-    Done(u64, T),
+    JobFinished(u64, T),
     /// No job finished during the last `PROGRESS_REFRESH_INTERVAL`. The caller can use this event to refresh
     /// its progress display.
-    Tick,
+    ProgressTimerElapsed,
 }
 
 /// Calls `work` once for each number in `range`, using `thread_count` worker threads. Passes the results to
@@ -31,7 +31,7 @@ pub(crate) enum BatchEvent<T> {
 /// Once `on_event` returns false, the workers finish their current jobs and start no new ones.
 pub(crate) fn run_in_parallel<T: Send>(
     range: Range<u64>,
-    jobs: usize,
+    thread_count: usize,
     work: impl Fn(u64) -> T + Sync,
     mut on_event: impl FnMut(BatchEvent<T>) -> bool,
 ) {
@@ -39,7 +39,7 @@ pub(crate) fn run_in_parallel<T: Send>(
     let stop = AtomicBool::new(false);
     let (sender, receiver) = mpsc::channel();
     std::thread::scope(|scope| {
-        for _ in 0..jobs {
+        for _ in 0..thread_count {
             let sender = sender.clone();
             let work = &work;
             let next = &next;
@@ -56,9 +56,9 @@ pub(crate) fn run_in_parallel<T: Send>(
         // Only the workers' senders remain, so the channel disconnects when the last worker exits.
         drop(sender);
         loop {
-            let event = match receiver.recv_timeout(TICK_INTERVAL) {
-                Ok((number, result)) => BatchEvent::Done(number, result),
-                Err(mpsc::RecvTimeoutError::Timeout) => BatchEvent::Tick,
+            let event = match receiver.recv_timeout(PROGRESS_REFRESH_INTERVAL) {
+                Ok((number, result)) => BatchEvent::JobFinished(number, result),
+                Err(mpsc::RecvTimeoutError::Timeout) => BatchEvent::ProgressTimerElapsed,
                 Err(mpsc::RecvTimeoutError::Disconnected) => break,
             };
             if !on_event(event) {
@@ -81,7 +81,7 @@ mod tests {
             3,
             |number| number * 2,
             |event| {
-                if let BatchEvent::Done(number, twice) = event {
+                if let BatchEvent::JobFinished(number, twice) = event {
                     assert_eq!(twice, number * 2);
                     done.push(number);
                 }

@@ -8,14 +8,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 use crate::cli::{host, output};
 
 /// How often a line of progress text is printed when no progress bar is shown.
-const LINE_INTERVAL: Duration = Duration::from_secs(10);
+const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A progress display on standard error. It is a progress bar on a terminal, and otherwise prints a line of
 /// text periodically.
 pub(crate) struct ProgressDisplay {
     bar: Option<ProgressBar>,
-    unit_name: &'static str,
-    total: Option<u64>,
+    item_name: &'static str,
+    total_item_count: Option<u64>,
     started_at: Instant,
     last_printed_at: Instant,
 }
@@ -23,15 +23,15 @@ pub(crate) struct ProgressDisplay {
 impl ProgressDisplay {
     /// Starts a display that counts completed items. `item_name` is their plural name, such as "seeds". If
     /// `plain` is true, it prints lines of text instead of a bar, even on a terminal.
-    pub(crate) fn new(unit_name: &'static str, total: Option<u64>, plain: bool) -> Self {
-        let bar = (!plain && io::stderr().is_terminal()).then(|| new_progress_bar(total));
-        let now = host::now();
-        Self { bar, unit_name, total, started_at: now, last_printed_at: now }
+    pub(crate) fn new(item_name: &'static str, total_item_count: Option<u64>, plain: bool) -> Self {
+        let bar = (!plain && io::stderr().is_terminal()).then(|| new_progress_bar(total_item_count));
+        let now = host::real_now();
+        Self { bar, item_name, total_item_count, started_at: now, last_printed_at: now }
     }
 
     /// Returns the real time since the display was created.
     pub(crate) fn elapsed(&self) -> Duration {
-        host::now() - self.started_at
+        host::real_now() - self.started_at
     }
 
     /// Updates the number of completed items and the status text. If no progress bar is shown, prints at most
@@ -42,11 +42,11 @@ impl ProgressDisplay {
             bar.set_message(status());
             return;
         }
-        let now = host::now();
-        if now - self.last_printed_at >= LINE_INTERVAL {
+        let now = host::real_now();
+        if now - self.last_printed_at >= PROGRESS_LINE_INTERVAL {
             self.last_printed_at = now;
-            let total_suffix = self.total.map(|total| format!(" of {total}")).unwrap_or_default();
-            output::print_diagnostic(format!("{done}{total_suffix} {}: {}", self.unit_name, status()));
+            let total_suffix = self.total_item_count.map(|total| format!(" of {total}")).unwrap_or_default();
+            output::print_diagnostic(format!("{done}{total_suffix} {}: {}", self.item_name, status()));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use sojourn_sim::drill::{Drill, Verdict};
+use sojourn_sim::drill::{Drill, DrillVerdict};
 use sojourn_sim::report::{DrillSummary, render_drill_page};
 
 use crate::cli::args::DrillArgs;
@@ -14,21 +14,21 @@ use crate::cli::{host, output, panics};
 /// an HTML report if requested.
 pub(crate) fn run(args: &DrillArgs) -> Result<(), CliError> {
     let drill = load_drill(&args.file)?;
-    panics::install_quiet_hook();
-    let mut verdict = Verdict::default();
+    panics::install_quiet_panic_hook();
+    let mut verdict = DrillVerdict::default();
     let mut done = 0;
     let mut progress = ProgressDisplay::new("runs", Some(args.seeds), false);
     let end = args.seed_base.saturating_add(args.seeds);
     let work = |seed| {
-        let plan = drill.plan(seed);
+        let plan = drill.plan_for_seed(seed);
         sojourn_sim::run(&plan, true).map(|outcome| (plan, outcome))
     };
     run_in_parallel(
         args.seed_base..end,
-        args.jobs.map_or_else(host::core_count, usize::from),
+        args.jobs.map_or_else(host::cpu_core_count, usize::from),
         work,
         |event| {
-            if let BatchEvent::Done(seed, result) = event {
+            if let BatchEvent::JobFinished(seed, result) = event {
                 done += 1;
                 match result {
                     Ok((plan, outcome)) => verdict.record_run(&plan, &outcome),
@@ -41,7 +41,7 @@ pub(crate) fn run(args: &DrillArgs) -> Result<(), CliError> {
     );
     drop(progress);
     output::print_line(format!("{}\n", drill.name()));
-    let verdict_lines = verdict.summary_lines(&drill.plan(args.seed_base));
+    let verdict_lines = verdict.summary_lines(&drill.plan_for_seed(args.seed_base));
     output::print_lines(verdict_lines.clone());
     if let Some(path) = &args.report {
         let summary = DrillSummary { name: drill.name(), verdict_lines: &verdict_lines };
@@ -57,8 +57,8 @@ pub(crate) fn run(args: &DrillArgs) -> Result<(), CliError> {
 }
 
 fn load_drill(path: &Path) -> Result<Drill, CliError> {
-    let text =
-        std::fs::read_to_string(path).map_err(|error| CliError::for_file("cannot read", path, error))?;
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| CliError::from_file_error("cannot read", path, error))?;
     Drill::parse(&text).map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))
 }
 
@@ -70,13 +70,13 @@ fn write_report(
     summary: &DrillSummary<'_>,
 ) -> Result<(), CliError> {
     // Timelines are not retained across seeds, so repeat the run. It is deterministic.
-    let plan = drill.plan(seed);
+    let plan = drill.plan_for_seed(seed);
     let outcome = sojourn_sim::run(&plan, true).map_err(|error| CliError::CheckFailed(error.to_string()))?;
     let replay = format!("sojourn-sim drill {} --seeds 1 --seed-base {seed}", file.display());
-    super::report::save_page(path, &render_drill_page(&plan, &outcome, &replay, summary))
+    super::report::save_html_page(path, &render_drill_page(&plan, &outcome, &replay, summary))
 }
 
-fn fail_on_violation(verdict: &Verdict) -> Result<(), CliError> {
+fn fail_on_violation(verdict: &DrillVerdict) -> Result<(), CliError> {
     match verdict.first_failed_seed() {
         Some(seed) => {
             Err(CliError::CheckFailed(format!("an invariant was violated, first with seed {seed}")))

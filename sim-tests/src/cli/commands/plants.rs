@@ -18,7 +18,7 @@ pub(crate) use self::hunt::run;
 #[cfg(feature = "planted-bugs")]
 mod hunt {
     use sojourn_node::injected_bugs::InjectedBug;
-    use sojourn_sim::injected_bugs::{Detection, find_bug, search_for_bug, search_level};
+    use sojourn_sim::injected_bugs::{BugDetection, find_bug, level_for_bug, search_for_bug};
     use sojourn_sim::plan::Level;
     use sojourn_sim::scenarios::{self, Scenario};
 
@@ -27,8 +27,8 @@ mod hunt {
     use crate::cli::output::{self, Table};
     use crate::cli::{host, panics};
 
-    const CORE_SEEDS_MAX: u64 = 2_000;
-    const FULL_SEEDS_MAX: u64 = 60;
+    const CORE_LEVEL_SEEDS_PER_BUG_MAX: u64 = 2_000;
+    const FULL_LEVEL_SEEDS_PER_BUG_MAX: u64 = 60;
 
     /// Searches for a seed that exposes each injected bug, or only the bug named by `--only`. Prints a table
     /// of the results.
@@ -37,9 +37,9 @@ mod hunt {
             Some(name) => vec![find_bug(name)?],
             None => InjectedBug::ALL.to_vec(),
         };
-        let scenario = args.scenario.as_deref().map(scenarios::find).transpose()?;
-        panics::install_quiet_hook();
-        let detections = search_in_parallel(&bugs, scenario, args);
+        let scenario = args.scenario.as_deref().map(scenarios::find_scenario).transpose()?;
+        panics::install_quiet_panic_hook();
+        let detections = search_for_bugs_in_parallel(&bugs, scenario, args);
         let table = results_table(&bugs, &detections, args);
         output::print_lines(if args.markdown { table.render_markdown() } else { table.render() });
         let missed: Vec<&str> = bugs
@@ -54,23 +54,23 @@ mod hunt {
         Err(CliError::CheckFailed(format!("injected bugs that were not detected: {}", missed.join(", "))))
     }
 
-    fn search_in_parallel(
+    fn search_for_bugs_in_parallel(
         bugs: &[InjectedBug],
         scenario: Option<&Scenario>,
         args: &PlantsArgs,
-    ) -> Vec<Option<Detection>> {
+    ) -> Vec<Option<BugDetection>> {
         let mut detections = vec![None; bugs.len()];
         let mut progress = ProgressDisplay::new("bugs", Some(bugs.len() as u64), false);
         let mut done = 0;
-        let jobs = args.jobs.map_or_else(host::core_count, usize::from);
+        let jobs = args.jobs.map_or_else(host::cpu_core_count, usize::from);
         let work = |index: u64| {
             let bug = bugs[index as usize];
-            search_for_bug(bug, scenario, seeds_max(bug, args))
+            search_for_bug(bug, scenario, seed_limit_for_bug(bug, args))
         };
         run_in_parallel(0..bugs.len() as u64, jobs, work, |event| {
-            if let BatchEvent::Done(index, detection) = event {
+            if let BatchEvent::JobFinished(index, detection) = event {
                 done += 1;
-                progress.print_line(&result_line(bugs[index as usize], detection.as_ref()));
+                progress.print_line(&format_search_result(bugs[index as usize], detection.as_ref()));
                 detections[index as usize] = detection;
             }
             progress.update(done, || "searching".to_owned());
@@ -79,27 +79,27 @@ mod hunt {
         detections
     }
 
-    fn seeds_max(bug: InjectedBug, args: &PlantsArgs) -> u64 {
-        args.seeds_max.unwrap_or(match search_level(bug) {
-            Level::Core => CORE_SEEDS_MAX,
-            Level::Full => FULL_SEEDS_MAX,
+    fn seed_limit_for_bug(bug: InjectedBug, args: &PlantsArgs) -> u64 {
+        args.seeds_max.unwrap_or(match level_for_bug(bug) {
+            Level::Core => CORE_LEVEL_SEEDS_PER_BUG_MAX,
+            Level::Full => FULL_LEVEL_SEEDS_PER_BUG_MAX,
         })
     }
 
-    fn result_line(bug: InjectedBug, detection: Option<&Detection>) -> String {
-        let describe = |detection: &Detection| {
-            format!("detected by {} with seed {}", detection.invariant, detection.seed)
+    fn format_search_result(bug: InjectedBug, detection: Option<&BugDetection>) -> String {
+        let describe = |detection: &BugDetection| {
+            format!("detected by {} with seed {}", detection.invariant_id, detection.exposing_seed)
         };
         format!("{}: {}", bug.name(), detection.map_or_else(|| "not detected".to_owned(), describe))
     }
 
-    fn results_table(bugs: &[InjectedBug], detections: &[Option<Detection>], args: &PlantsArgs) -> Table {
+    fn results_table(bugs: &[InjectedBug], detections: &[Option<BugDetection>], args: &PlantsArgs) -> Table {
         let mut table = Table::new(["bug", "description", "level", "detected by", "seeds"]);
         for (bug, detection) in bugs.iter().zip(detections) {
-            let level = search_level(*bug).name();
+            let level = level_for_bug(*bug).name();
             let (detected_by, seeds) = match detection {
-                Some(detection) => (detection.invariant.clone(), detection.seeds_tried.to_string()),
-                None => ("not detected".to_owned(), format!("more than {}", seeds_max(*bug, args))),
+                Some(detection) => (detection.invariant_id.clone(), detection.seeds_tried.to_string()),
+                None => ("not detected".to_owned(), format!("more than {}", seed_limit_for_bug(*bug, args))),
             };
             table.add_row([
                 bug.name().to_owned(),

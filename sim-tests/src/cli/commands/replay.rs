@@ -23,33 +23,33 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), CliError> {
             output::print_line("PASSED. No invariant was violated.");
             Ok(())
         }
-        Some(RunFailure { invariant, detail }) => {
-            Err(CliError::CheckFailed(format!("seed {} failed: {invariant}: {detail}", plan.seed)))
+        Some(RunFailure { invariant_id, description }) => {
+            Err(CliError::CheckFailed(format!("seed {} failed: {invariant_id}: {description}", plan.seed)))
         }
     }
 }
 
 fn print_outcome(plan: &Plan, outcome: &RunOutcome) {
     let names = ClusterNames::new(&plan.shape);
-    for (at_us, happening) in &outcome.timeline {
-        output::print_line(prose::format_event_line(*at_us, happening, plan, &names));
+    for (at_us, event) in &outcome.timeline {
+        output::print_line(prose::format_event_line(*at_us, event, plan, &names));
     }
-    for (class, observed) in &outcome.faults {
+    for (class, observed) in &outcome.fault_coverage {
         let effect = if *observed { "had an effect" } else { "had no effect" };
         output::print_line(format!("{}: {effect}", class.name()));
     }
-    let counts = outcome.counts;
+    let counts = outcome.request_counts;
     output::print_line(format!(
         "{} events in {:.3} simulated seconds; requests: {} succeeded, {} rejected, {} with an unknown \
          result",
         outcome.event_count,
-        outcome.simulated_us as f64 / 1e6,
-        counts.succeeded,
-        counts.rejected,
-        counts.unknown
+        outcome.simulated_duration_us as f64 / 1e6,
+        counts.succeeded_count,
+        counts.rejected_count,
+        counts.unknown_outcome_count
     ));
     if outcome.has_deferred_writes {
-        output::print_lines(prose::ended_early_note(1));
+        output::print_lines(prose::describe_early_ended_runs(1));
     }
     output::print_line(format!("trace hash {:032x}", outcome.trace_hash));
 }

@@ -23,8 +23,8 @@ pub(crate) fn run(args: &ReportArgs) -> Result<(), CliError> {
             output::print_line("PASSED. No invariant was violated.");
             Ok(())
         }
-        Some(RunFailure { invariant, detail }) => {
-            Err(CliError::CheckFailed(format!("seed {} failed: {invariant}: {detail}", plan.seed)))
+        Some(RunFailure { invariant_id, description }) => {
+            Err(CliError::CheckFailed(format!("seed {} failed: {invariant_id}: {description}", plan.seed)))
         }
     }
 }
@@ -36,12 +36,12 @@ pub(crate) fn write_run_report(
     outcome: &RunOutcome,
     replay: &str,
 ) -> Result<(), CliError> {
-    save_page(path, &sojourn_sim::report::render_page(plan, outcome, replay))
+    save_html_page(path, &sojourn_sim::report::render_run_page(plan, outcome, replay))
 }
 
 /// Writes a rendered report to `path`, and prints the path.
-pub(crate) fn save_page(path: &Path, page: &str) -> Result<(), CliError> {
-    std::fs::write(path, page).map_err(|error| CliError::for_file("cannot write", path, error))?;
+pub(crate) fn save_html_page(path: &Path, page: &str) -> Result<(), CliError> {
+    std::fs::write(path, page).map_err(|error| CliError::from_file_error("cannot write", path, error))?;
     output::print_line(format!("Wrote {}.", path.display()));
     Ok(())
 }

@@ -1,24 +1,24 @@
 //! `sojourn-sim run`: simulates many seeds in parallel.
 
 use sojourn_sim::plan::has_redis_workload;
-use sojourn_sim::prose::pluralize;
+use sojourn_sim::prose::format_count;
 
 use crate::cli::args::RunArgs;
 use crate::cli::batch::{BatchEvent, BatchStats, ProgressDisplay, run_in_parallel};
 use crate::cli::error::CliError;
 use crate::cli::{host, output, panics, plan_source};
 
-const SEEDS_DEFAULT: u64 = 1_000;
+const SEED_COUNT_DEFAULT: u64 = 1_000;
 
 /// Runs one simulation for each requested seed, in parallel, and prints a summary of the results.
 pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
     let scenario = args.scenario.as_deref();
-    let level = plan_source::resolve_level(args.level, scenario);
+    let level = plan_source::resolve_simulation_level(args.level, scenario);
     // Generate one plan first, so that an invalid scenario is one usage error instead of a failure of every
     // seed.
     plan_source::plan_from_seed(args.seed_base, level, scenario)?;
-    panics::install_quiet_hook();
-    let total = if args.until_failure { args.seeds } else { Some(args.seeds.unwrap_or(SEEDS_DEFAULT)) };
+    panics::install_quiet_panic_hook();
+    let total = if args.until_failure { args.seeds } else { Some(args.seeds.unwrap_or(SEED_COUNT_DEFAULT)) };
     let end = total.map_or(u64::MAX, |seeds| args.seed_base.saturating_add(seeds));
     let mut stats = BatchStats::new(level, args.scenario.clone());
     let mut progress = ProgressDisplay::new("seeds", total, args.plain);
@@ -29,17 +29,17 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
     };
     run_in_parallel(
         args.seed_base..end,
-        args.jobs.map_or_else(host::core_count, usize::from),
+        args.jobs.map_or_else(host::cpu_core_count, usize::from),
         work,
         |event| {
-            if let BatchEvent::Done(seed, result) = event
+            if let BatchEvent::JobFinished(seed, result) = event
                 && let Some(line) = stats.record_run(seed, &result)
             {
                 progress.print_line(&line);
             }
             let elapsed = progress.elapsed();
-            progress.update(stats.seed_count, || stats.status_line(elapsed));
-            !args.until_failure || stats.failures.is_empty()
+            progress.update(stats.completed_seed_count, || stats.progress_status_line(elapsed));
+            !args.until_failure || stats.failed_seeds.is_empty()
         },
     );
     let elapsed = progress.elapsed();
@@ -49,29 +49,32 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
 }
 
 fn check_failures_and_coverage(args: &RunArgs, stats: &BatchStats) -> Result<(), CliError> {
-    if !stats.failures.is_empty() {
-        let failed = stats.failures.len();
+    if !stats.failed_seeds.is_empty() {
+        let failed = stats.failed_seeds.len();
         return Err(CliError::CheckFailed(format!(
             "{failed} of {} failed",
-            pluralize(stats.seed_count, "seed")
+            format_count(stats.completed_seed_count, "seed")
         )));
     }
     if !args.require_coverage {
         return Ok(());
     }
     let missing: Vec<&str> =
-        stats.coverage.uncovered_classes(stats.level).map(|class| class.name()).collect();
+        stats.fault_coverage.uncovered_classes(stats.simulation_level).map(|class| class.name()).collect();
     if !missing.is_empty() {
         return Err(CliError::CheckFailed(format!(
             "fault kinds that never had an effect: {}",
             missing.join(", ")
         )));
     }
-    let missing: Vec<&str> =
-        stats.coverage.classes_without_redis_writes(stats.level).map(|class| class.name()).collect();
+    let missing: Vec<&str> = stats
+        .fault_coverage
+        .classes_without_redis_writes(stats.simulation_level)
+        .map(|class| class.name())
+        .collect();
     let has_redis_clients = has_redis_workload(&plan_source::plan_from_seed(
         args.seed_base,
-        stats.level,
+        stats.simulation_level,
         args.scenario.as_deref(),
     )?);
     if has_redis_clients && !missing.is_empty() {

@@ -5,7 +5,7 @@ use sojourn_node::session::ReplicaId;
 use sojourn_node::store::SimDisk;
 
 use super::{DiskBackup, ExpectedEffect, World};
-use crate::core_level::node::Machine;
+use crate::core_level::node::SimMachine;
 use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, NodeState, RunEvent};
 
@@ -20,28 +20,34 @@ impl World {
         match fault {
             Fault::RegionLost { region } => {
                 let nodes: Vec<NodeId> = self
-                    .nodes
+                    .machines
                     .iter()
-                    .filter(|machine| machine.region == usize::from(*region) && !machine.is_retired)
+                    .filter(|machine| {
+                        machine.region_index == usize::from(*region) && !machine.is_decommissioned
+                    })
                     .map(|machine| machine.id)
                     .collect();
                 for node in &nodes {
                     self.wipe_node(*node);
-                    if let Some(machine) = self.machine(*node) {
-                        machine.is_retired = true;
+                    if let Some(machine) = self.machine_mut(*node) {
+                        machine.is_decommissioned = true;
                     }
                 }
-                self.faults.lost_nodes.insert(fault_index, nodes);
-                self.mark_fault_observed(fault_index);
+                self.fault_tracker.lost_nodes_by_fault.insert(fault_index, nodes);
+                self.record_fault_had_effect(fault_index);
             }
             Fault::AddNode { region } => {
                 let node = self.add_machine(usize::from(*region), 0);
                 self.start_node(node);
-                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Ready(node));
+                self.fault_tracker
+                    .expected_effects_by_fault
+                    .insert(fault_index, ExpectedEffect::NodeReady(node));
             }
             Fault::RemoveNode { node } => {
                 self.remove_node(*node);
-                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Fenced(*node));
+                self.fault_tracker
+                    .expected_effects_by_fault
+                    .insert(fault_index, ExpectedEffect::NodeFenced(*node));
             }
             Fault::DrainNode { node } | Fault::RetireNode { node } => {
                 self.drain_node(fault_index, *node, matches!(fault, Fault::RetireNode { .. }));
@@ -49,32 +55,36 @@ impl World {
             Fault::ReplaceNode { node } => {
                 self.wipe_node(*node);
                 self.remove_node(*node);
-                self.mark_fault_observed(fault_index);
+                self.record_fault_had_effect(fault_index);
             }
             Fault::RemovedNodeReturns { node } => {
                 self.remove_node(*node);
                 self.cut_power(*node, false);
-                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Fenced(*node));
+                self.fault_tracker
+                    .expected_effects_by_fault
+                    .insert(fault_index, ExpectedEffect::NodeFenced(*node));
             }
             Fault::WipedNode { node } => {
                 self.wipe_node(*node);
-                if let Some(machine) = self.machine(*node) {
+                if let Some(machine) = self.machine_mut(*node) {
                     machine.must_be_rejected = true;
                 }
                 self.start_node(*node);
-                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Fenced(*node));
+                self.fault_tracker
+                    .expected_effects_by_fault
+                    .insert(fault_index, ExpectedEffect::NodeFenced(*node));
             }
             Fault::ClonedDisk { node } => self.start_cloned_node(fault_index, *node),
             Fault::BackupRestored { node } => {
-                let Some(machine) = self.machine(*node) else { return };
+                let Some(machine) = self.machine_mut(*node) else { return };
                 let backup = DiskBackup {
                     node: *node,
                     disk: machine.disk.copy(),
                     cluster_state: machine.cluster_state.clone(),
                 };
-                self.faults.backups.insert(fault_index, backup);
+                self.fault_tracker.disk_backups_by_fault.insert(fault_index, backup);
             }
-            Fault::Poison { node } => self.faults.poisoner.begin(fault_index, *node),
+            Fault::Poison { node } => self.fault_tracker.poison_faults.begin_fault(fault_index, *node),
             Fault::Overload { region } => self.inject_overload(fault_index, usize::from(*region)),
             _ => {}
         }
@@ -83,21 +93,21 @@ impl World {
     pub(super) fn revert_cluster_fault(&mut self, fault_index: usize, fault: &Fault) {
         match fault {
             Fault::RegionLost { region } => {
-                for node in self.faults.lost_nodes.remove(&fault_index).unwrap_or_default() {
+                for node in self.fault_tracker.lost_nodes_by_fault.remove(&fault_index).unwrap_or_default() {
                     self.keep_removing_lost_node(node);
                     let replacement = self.add_machine(usize::from(*region), 0);
                     self.start_node(replacement);
                 }
             }
             Fault::DrainNode { .. } | Fault::RetireNode { .. } => {
-                if let Some(replica) = self.faults.drained_replicas.remove(&fault_index) {
+                if let Some(replica) = self.fault_tracker.drained_replicas_by_fault.remove(&fault_index) {
                     self.reactivate_replica(replica);
                 }
             }
             Fault::ReplaceNode { node } => self.rejoin_after_removal(*node),
             Fault::RemovedNodeReturns { node } => self.start_node(*node),
             Fault::WipedNode { node } => {
-                if let Some(machine) = self.machine(*node)
+                if let Some(machine) = self.machine_mut(*node)
                     && machine.must_be_rejected
                 {
                     machine.must_be_rejected = false;
@@ -106,28 +116,31 @@ impl World {
                 }
             }
             Fault::ClonedDisk { .. } => {
-                if let Some(clone) = self.faults.cloned_nodes.remove(&fault_index) {
+                if let Some(clone) = self.fault_tracker.cloned_nodes_by_fault.remove(&fault_index) {
                     self.cut_power(clone, false);
-                    if let Some(machine) = self.machine(clone) {
-                        machine.is_retired = true;
+                    if let Some(machine) = self.machine_mut(clone) {
+                        machine.is_decommissioned = true;
                     }
                 }
             }
             Fault::BackupRestored { node } => {
-                let Some(DiskBackup { disk, cluster_state, .. }) = self.faults.backups.remove(&fault_index)
+                let Some(DiskBackup { disk, cluster_state, .. }) =
+                    self.fault_tracker.disk_backups_by_fault.remove(&fault_index)
                 else {
                     return;
                 };
                 self.cut_power(*node, false);
-                let Some(machine) = self.machine(*node) else { return };
+                let Some(machine) = self.machine_mut(*node) else { return };
                 machine.disk = disk;
                 machine.cluster_state = cluster_state;
-                let loss = DiskLoss::SinceBackup { fault: fault_index };
-                self.record(RunEvent::DiskDataLost { node: *node, loss });
+                let loss = DiskLoss::SinceBackup { fault_index };
+                self.record_event(RunEvent::DiskDataLost { node: *node, loss });
                 self.start_node(*node);
-                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Ready(*node));
+                self.fault_tracker
+                    .expected_effects_by_fault
+                    .insert(fault_index, ExpectedEffect::NodeReady(*node));
             }
-            Fault::Poison { .. } => self.faults.poisoner.end(fault_index),
+            Fault::Poison { .. } => self.fault_tracker.poison_faults.end_fault(fault_index),
             _ => {}
         }
     }
@@ -136,15 +149,15 @@ impl World {
     /// rejoin as a new replica.
     fn wipe_node(&mut self, node: NodeId) {
         self.cut_power(node, false);
-        self.faults.backups.retain(|_, backup| backup.node != node);
-        let Some(machine) = self.machine(node) else { return };
+        self.fault_tracker.disk_backups_by_fault.retain(|_, backup| backup.node != node);
+        let Some(machine) = self.machine_mut(node) else { return };
         machine.disk = SimDisk::new();
         machine.cluster_state = None;
-        self.record(RunEvent::DiskDataLost { node, loss: DiskLoss::All });
+        self.record_event(RunEvent::DiskDataLost { node, loss: DiskLoss::WholeDisk });
     }
 
     /// Returns a node's replica ID in the committed membership, or `None` if the node is not a member.
-    pub(super) fn replica_of(&self, node: NodeId) -> Option<ReplicaId> {
+    pub(super) fn replica_id_of_node(&self, node: NodeId) -> Option<ReplicaId> {
         let state = self.raft.committed_state();
         let mut members = state.nodes.values().filter(|member| member.state != Member::Removed);
         members
@@ -154,7 +167,7 @@ impl World {
 
     /// Removes a node from the membership as an operator would, and retries until the removal is committed.
     fn remove_node(&mut self, node: NodeId) {
-        let Some(replica) = self.replica_of(node) else { return };
+        let Some(replica) = self.replica_id_of_node(node) else { return };
         self.remove_replica(replica);
     }
 
@@ -167,13 +180,13 @@ impl World {
     }
 
     fn propose_removal(&mut self, replica: ReplicaId) {
-        drop(self.propose(None, Change::SetState { replica, state: Member::Removed }));
+        drop(self.propose_membership_change(None, Change::SetState { replica, state: Member::Removed }));
     }
 
     /// Periodically proposes the removal of a destroyed node, for the rest of the run. One removal is not
     /// enough, because a join proposal that was in flight can still make the node a member.
     fn keep_removing_lost_node(&mut self, node: NodeId) {
-        if let Some(replica) = self.replica_of(node) {
+        if let Some(replica) = self.replica_id_of_node(node) {
             self.propose_removal(replica);
         }
         self.schedule_after_us(OPERATOR_RETRY_INTERVAL_US, move |world| world.keep_removing_lost_node(node));
@@ -181,7 +194,7 @@ impl World {
 
     /// Waits until a node's previous replica has been removed, and then starts the node with its empty disk.
     fn rejoin_after_removal(&mut self, node: NodeId) {
-        if self.replica_of(node).is_some() {
+        if self.replica_id_of_node(node).is_some() {
             self.schedule_after_us(OPERATOR_POLL_INTERVAL_US, move |world| world.rejoin_after_removal(node));
         } else {
             self.start_node(node);
@@ -189,40 +202,40 @@ impl World {
     }
 
     fn start_cloned_node(&mut self, fault_index: usize, node: NodeId) {
-        let Some(machine) = self.machine(node) else { return };
+        let Some(machine) = self.machine_mut(node) else { return };
         let disk = machine.disk.copy();
         let cluster_state = machine.cluster_state.clone();
-        let region = machine.region;
+        let region = machine.region_index;
         let clone = self.add_machine(region, 0);
-        let Some(machine) = self.machine(clone) else { return };
+        let Some(machine) = self.machine_mut(clone) else { return };
         machine.disk = disk;
         machine.cluster_state = cluster_state;
         machine.must_be_rejected = true;
-        self.faults.cloned_nodes.insert(fault_index, clone);
+        self.fault_tracker.cloned_nodes_by_fault.insert(fault_index, clone);
         self.start_node(clone);
-        self.faults.pending_effects.insert(fault_index, ExpectedEffect::Fenced(clone));
+        self.fault_tracker.expected_effects_by_fault.insert(fault_index, ExpectedEffect::NodeFenced(clone));
     }
 
     /// Records an invariant violation: `accepted_by` accepted a replication link from `node`, although the
     /// cluster must reject `node`.
     pub(in crate::core_level) fn record_fencing_failure(&mut self, node: NodeId, accepted_by: NodeId) {
-        self.trace(&("let in", node, accepted_by));
-        self.record(RunEvent::FencingFailed { node });
+        self.add_to_trace_hash(&("let in", node, accepted_by));
+        self.record_event(RunEvent::FencingFailed { node });
     }
 
     /// Returns the nodes that still run after their removal, or that serve although the cluster must reject
     /// them.
-    pub(in crate::core_level) fn unfenced_nodes(&self) -> Vec<NodeId> {
-        let is_removed = |machine: &Machine| {
+    pub(in crate::core_level) fn nodes_that_escaped_fencing(&self) -> Vec<NodeId> {
+        let is_removed = |machine: &SimMachine| {
             machine
-                .running
+                .running_process
                 .as_ref()
-                .is_some_and(|running| self.raft.was_removed(running.context.origin.replica))
+                .is_some_and(|running| self.raft.was_removed(running.context.write_origin.replica))
         };
-        let is_unfenced = |machine: &&Machine| {
+        let is_unfenced = |machine: &&SimMachine| {
             is_removed(machine) || machine.must_be_rejected && machine.state == NodeState::Up
         };
-        self.nodes.iter().filter(is_unfenced).map(|machine| machine.id).collect()
+        self.machines.iter().filter(is_unfenced).map(|machine| machine.id).collect()
     }
 
     /// Returns whether a majority of the Raft voters would survive the loss of `region`. Without that
@@ -231,7 +244,7 @@ impl World {
         let voters = desired_voters(&self.raft.committed_state().nodes, 5);
         let machines = voters.iter().filter_map(|voter| self.raft.node_of_replica(*voter));
         let lost = machines.filter(|node| {
-            self.nodes.get(usize::from(node.0)).is_none_or(|machine| machine.region == region)
+            self.machines.get(usize::from(node.0)).is_none_or(|machine| machine.region_index == region)
         });
         2 * lost.count() < voters.len()
     }

@@ -12,26 +12,34 @@ impl World {
     pub(super) fn inject_disk_fault(&mut self, fault_index: usize, fault: &Fault) -> bool {
         match fault {
             Fault::FailedSync { node } => {
-                let Some(machine) = self.machine(*node) else { return true };
+                let Some(machine) = self.machine_mut(*node) else { return true };
                 machine.disk.fail_next_sync();
-                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Unhealthy(*node));
+                self.fault_tracker
+                    .expected_effects_by_fault
+                    .insert(fault_index, ExpectedEffect::NodeUnhealthy(*node));
             }
             Fault::DiskFull { node } => {
-                let Some(machine) = self.machine(*node) else { return true };
-                machine.disk.set_bytes_max(Some(machine.disk.bytes()));
-                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Unhealthy(*node));
+                let Some(machine) = self.machine_mut(*node) else { return true };
+                machine.disk.set_capacity_bytes(Some(machine.disk.bytes()));
+                self.fault_tracker
+                    .expected_effects_by_fault
+                    .insert(fault_index, ExpectedEffect::NodeUnhealthy(*node));
             }
             Fault::DiskError { node } => {
-                let Some(machine) = self.machine(*node) else { return true };
+                let Some(machine) = self.machine_mut(*node) else { return true };
                 machine.disk.set_failing(true);
-                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Unhealthy(*node));
+                self.fault_tracker
+                    .expected_effects_by_fault
+                    .insert(fault_index, ExpectedEffect::NodeUnhealthy(*node));
             }
             Fault::SlowDisk { node, by_ms } => {
-                let Some(machine) = self.machine(*node) else { return true };
+                let Some(machine) = self.machine_mut(*node) else { return true };
                 machine.disk_latency.set_extra_latency_ms(*by_ms);
-                self.faults.pending_effects.insert(fault_index, ExpectedEffect::DiskDelayed(*node));
+                self.fault_tracker
+                    .expected_effects_by_fault
+                    .insert(fault_index, ExpectedEffect::DiskOperationDelayed(*node));
             }
-            Fault::BitFlip { node } => self.flip_bit(fault_index, *node),
+            Fault::BitFlip { node } => self.inject_bit_flip(fault_index, *node),
             _ => return false,
         }
         true
@@ -43,7 +51,7 @@ impl World {
             // The restart below clears the node's disk error, so this is the last chance to observe the
             // fault.
             self.check_fault_effects();
-            self.faults.pending_effects.remove(&fault_index);
+            self.fault_tracker.expected_effects_by_fault.remove(&fault_index);
         }
         match fault {
             Fault::FailedSync { node } => {
@@ -52,19 +60,19 @@ impl World {
                 self.start_node(*node);
             }
             Fault::DiskFull { node } => {
-                let Some(machine) = self.machine(*node) else { return true };
-                machine.disk.set_bytes_max(None);
+                let Some(machine) = self.machine_mut(*node) else { return true };
+                machine.disk.set_capacity_bytes(None);
                 self.kill_process(*node);
                 self.start_node(*node);
             }
             Fault::DiskError { node } => {
-                let Some(machine) = self.machine(*node) else { return true };
+                let Some(machine) = self.machine_mut(*node) else { return true };
                 machine.disk.set_failing(false);
                 self.kill_process(*node);
                 self.start_node(*node);
             }
             Fault::SlowDisk { node, .. } => {
-                if let Some(machine) = self.machine(*node) {
+                if let Some(machine) = self.machine_mut(*node) {
                     machine.disk_latency.set_extra_latency_ms(0);
                 }
             }
@@ -75,16 +83,18 @@ impl World {
     }
 
     /// Cuts a node's power, flips one random bit of a stored record, and restarts the node.
-    fn flip_bit(&mut self, fault_index: usize, node: NodeId) {
+    fn inject_bit_flip(&mut self, fault_index: usize, node: NodeId) {
         self.cut_power(node, false);
-        let Some(disk) = self.machine(node).map(|machine| machine.disk.clone()) else { return };
+        let Some(disk) = self.machine_mut(node).map(|machine| machine.disk.clone()) else { return };
         let keys = disk.keys(Tree::Records);
         if !keys.is_empty() {
             let index = self.rng.random_range(0..keys.len());
             let bit = self.rng.random_range(0..1 << 16);
             if keys.get(index).is_some_and(|key| disk.flip_bit(Tree::Records, key, bit)) {
-                self.record(RunEvent::DiskDataLost { node, loss: DiskLoss::OneRecord });
-                self.faults.pending_effects.insert(fault_index, ExpectedEffect::CorruptionDetected(node));
+                self.record_event(RunEvent::DiskDataLost { node, loss: DiskLoss::OneRecord });
+                self.fault_tracker
+                    .expected_effects_by_fault
+                    .insert(fault_index, ExpectedEffect::CorruptionDetected(node));
             }
         }
         self.start_node(node);

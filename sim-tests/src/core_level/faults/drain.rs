@@ -10,9 +10,9 @@ use crate::record::RunEvent;
 
 impl World {
     /// Returns whether `node` is active and its region has another active node.
-    pub(super) fn can_drain(&self, node: NodeId) -> bool {
+    pub(super) fn can_drain_node(&self, node: NodeId) -> bool {
         let state = self.raft.committed_state();
-        let Some(member) = self.replica_of(node).and_then(|replica| state.nodes.get(&replica)) else {
+        let Some(member) = self.replica_id_of_node(node).and_then(|replica| state.nodes.get(&replica)) else {
             return false;
         };
         let mut others = state.nodes.values().filter(|other| other.replica != member.replica);
@@ -23,46 +23,52 @@ impl World {
     /// Starts moving all partitions off `node`. If `remove_after` is true, the node is removed from the
     /// cluster once other replicas have all of its data.
     pub(super) fn drain_node(&mut self, fault_index: usize, node: NodeId, remove_after: bool) {
-        let Some(replica) = self.replica_of(node) else { return };
-        self.faults.drained_replicas.insert(fault_index, replica);
-        drop(self.propose(None, Change::SetState { replica, state: Member::Draining }));
-        self.poll_drain(fault_index, node, remove_after);
+        let Some(replica) = self.replica_id_of_node(node) else { return };
+        self.fault_tracker.drained_replicas_by_fault.insert(fault_index, replica);
+        drop(self.propose_membership_change(None, Change::SetState { replica, state: Member::Draining }));
+        self.poll_drain_progress(fault_index, node, remove_after);
     }
 
-    fn poll_drain(&mut self, fault_index: usize, node: NodeId, remove_after: bool) {
-        let Some(replica) = self.faults.drained_replicas.get(&fault_index).copied() else { return };
-        if !self.has_handed_over(node, replica) {
+    fn poll_drain_progress(&mut self, fault_index: usize, node: NodeId, remove_after: bool) {
+        let Some(replica) = self.fault_tracker.drained_replicas_by_fault.get(&fault_index).copied() else {
+            return;
+        };
+        if !self.has_completed_handover(node, replica) {
             return self.schedule_after_us(OPERATOR_POLL_INTERVAL_US, move |world| {
-                world.poll_drain(fault_index, node, remove_after)
+                world.poll_drain_progress(fault_index, node, remove_after)
             });
         }
-        self.record(RunEvent::HandoverCompleted { node });
-        self.mark_fault_observed(fault_index);
+        self.record_event(RunEvent::HandoverCompleted { node });
+        self.record_fault_had_effect(fault_index);
         if remove_after {
-            self.faults.drained_replicas.remove(&fault_index);
+            self.fault_tracker.drained_replicas_by_fault.remove(&fault_index);
             self.remove_replica(replica);
         }
     }
 
     /// Returns whether a draining node has finished its handover: it no longer serves requests, and other
     /// replicas have confirmed that they have all of its data.
-    fn has_handed_over(&mut self, node: NodeId, replica: ReplicaId) -> bool {
+    fn has_completed_handover(&mut self, node: NodeId, replica: ReplicaId) -> bool {
         let epoch = self.raft.committed_state().epoch;
-        let Some(machine) = self.machine(node).filter(|machine| machine.is_up()) else { return false };
-        let Some(running) =
-            machine.running.as_ref().filter(|running| running.context.origin.replica == replica)
+        let Some(machine) = self.machine_mut(node).filter(|machine| machine.is_running_and_unpaused()) else {
+            return false;
+        };
+        let Some(running) = machine
+            .running_process
+            .as_ref()
+            .filter(|running| running.context.write_origin.replica == replica)
         else {
             return false;
         };
         let membership = running.context.membership();
         membership.epoch == epoch
             && !membership.serves_traffic(replica)
-            && running.replication_core.handover(&*running.context.engine).unconfirmed == 0
+            && running.replication_core.handover_progress(&*running.context.engine).unconfirmed == 0
     }
 
     /// Reactivates a drained replica, and retries until the change is committed.
     pub(super) fn reactivate_replica(&mut self, replica: ReplicaId) {
-        drop(self.propose(None, Change::SetState { replica, state: Member::Active }));
+        drop(self.propose_membership_change(None, Change::SetState { replica, state: Member::Active }));
         self.schedule_after_us(OPERATOR_RETRY_INTERVAL_US, move |world| {
             let state = world.raft.committed_state();
             if state.nodes.get(&replica).is_some_and(|node| node.state == Member::Draining) {

@@ -8,52 +8,57 @@ use crate::record::NodeState;
 #[derive(Clone, Copy, Debug)]
 pub(in crate::core_level) enum ExpectedEffect {
     /// The node has read its faulty wall clock.
-    ClockRead(NodeId),
+    FaultyClockRead(NodeId),
     /// The node no longer accepts writes, or has exited.
-    Unhealthy(NodeId),
+    NodeUnhealthy(NodeId),
     /// The node has detected a corrupt record.
     CorruptionDetected(NodeId),
     /// A disk operation of the node was delayed.
-    DiskDelayed(NodeId),
+    DiskOperationDelayed(NodeId),
     /// The node is ready.
-    Ready(NodeId),
+    NodeReady(NodeId),
     /// The node has stopped, because the cluster rejected or removed it.
-    Fenced(NodeId),
+    NodeFenced(NodeId),
 }
 
 impl World {
     /// Checks whether the expected effect of each fault has occurred, and records the faults for which it
     /// has.
     pub(in crate::core_level) fn check_fault_effects(&mut self) {
-        let pending: Vec<(usize, ExpectedEffect)> =
-            self.faults.pending_effects.iter().map(|(fault_index, effect)| (*fault_index, *effect)).collect();
+        let pending: Vec<(usize, ExpectedEffect)> = self
+            .fault_tracker
+            .expected_effects_by_fault
+            .iter()
+            .map(|(fault_index, effect)| (*fault_index, *effect))
+            .collect();
         for (fault_index, effect) in pending {
             if self.has_effect_occurred(effect) {
-                self.mark_fault_observed(fault_index);
+                self.record_fault_had_effect(fault_index);
             }
         }
     }
 
     fn has_effect_occurred(&mut self, effect: ExpectedEffect) -> bool {
-        let (ExpectedEffect::ClockRead(node)
-        | ExpectedEffect::Unhealthy(node)
+        let (ExpectedEffect::FaultyClockRead(node)
+        | ExpectedEffect::NodeUnhealthy(node)
         | ExpectedEffect::CorruptionDetected(node)
-        | ExpectedEffect::DiskDelayed(node)
-        | ExpectedEffect::Ready(node)
-        | ExpectedEffect::Fenced(node)) = effect;
-        let Some(machine) = self.machine(node) else { return false };
-        let engine = machine.running.as_ref().map(|running| &running.context.engine);
+        | ExpectedEffect::DiskOperationDelayed(node)
+        | ExpectedEffect::NodeReady(node)
+        | ExpectedEffect::NodeFenced(node)) = effect;
+        let Some(machine) = self.machine_mut(node) else { return false };
+        let engine = machine.running_process.as_ref().map(|running| &running.context.engine);
         match effect {
-            ExpectedEffect::ClockRead(_) => machine.clock.was_read_during_fault(),
-            ExpectedEffect::Unhealthy(_) => {
-                engine.is_some_and(|engine| engine.health().is_err()) || machine.state == NodeState::Exited
+            ExpectedEffect::FaultyClockRead(_) => machine.clock.was_read_during_fault(),
+            ExpectedEffect::NodeUnhealthy(_) => {
+                engine.is_some_and(|engine| engine.check_writable().is_err())
+                    || machine.state == NodeState::Exited
             }
             ExpectedEffect::CorruptionDetected(_) => {
                 engine.is_some_and(|engine| engine.stats().corrupt_records > 0)
             }
-            ExpectedEffect::DiskDelayed(_) => machine.disk_latency.has_delayed_operation(),
-            ExpectedEffect::Ready(_) => machine.state == NodeState::Up,
-            ExpectedEffect::Fenced(_) => matches!(machine.state, NodeState::Exited | NodeState::Removed),
+            ExpectedEffect::DiskOperationDelayed(_) => machine.disk_latency.was_any_operation_delayed(),
+            ExpectedEffect::NodeReady(_) => machine.state == NodeState::Up,
+            ExpectedEffect::NodeFenced(_) => matches!(machine.state, NodeState::Exited | NodeState::Removed),
         }
     }
 }

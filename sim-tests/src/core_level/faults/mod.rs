@@ -16,31 +16,31 @@ use sojourn_node::session::ReplicaId;
 use sojourn_node::store::SimDisk;
 
 use self::effects::ExpectedEffect;
-use self::poison::Poisoner;
-pub(super) use self::poison::{POISON_ATTRIBUTE, is_poisoned};
+use self::poison::PoisonFaultTracker;
+pub(super) use self::poison::{POISON_ATTRIBUTE, contains_poison_attribute};
 use super::world::World;
 use crate::plan::{Fault, NodeId, Plan, PlannedFault};
 use crate::record::{NodeState, RunEvent};
 
 /// The state of the plan's faults. Each fault is identified by its index in the plan.
 pub(super) struct FaultTracker {
-    planned: Vec<PlannedFault>,
+    planned_faults: Vec<PlannedFault>,
     /// The indexes of the faults that have started and not yet ended.
-    active: BTreeSet<usize>,
-    started: BTreeSet<usize>,
+    active_fault_indexes: BTreeSet<usize>,
+    started_fault_indexes: BTreeSet<usize>,
     /// The indexes of the faults that have had an effect on a node or a message.
-    observed: BTreeSet<usize>,
+    effective_fault_indexes: BTreeSet<usize>,
     /// For each fault that has had no effect yet, the condition that would show an effect. The key is the
     /// fault's index.
-    pending_effects: BTreeMap<usize, ExpectedEffect>,
-    backups: BTreeMap<usize, DiskBackup>,
+    expected_effects_by_fault: BTreeMap<usize, ExpectedEffect>,
+    disk_backups_by_fault: BTreeMap<usize, DiskBackup>,
     /// The nodes that each `RegionLost` fault destroyed.
-    lost_nodes: BTreeMap<usize, Vec<NodeId>>,
-    cloned_nodes: BTreeMap<usize, NodeId>,
+    lost_nodes_by_fault: BTreeMap<usize, Vec<NodeId>>,
+    cloned_nodes_by_fault: BTreeMap<usize, NodeId>,
     /// The replica that each drain fault is draining. When the fault ends, the replica is reactivated unless
     /// it was removed.
-    drained_replicas: BTreeMap<usize, ReplicaId>,
-    poisoner: Poisoner,
+    drained_replicas_by_fault: BTreeMap<usize, ReplicaId>,
+    poison_faults: PoisonFaultTracker,
 }
 
 /// A copy of a node's disk and cluster state. A `BackupRestored` fault takes the copy when it starts, and
@@ -54,21 +54,21 @@ struct DiskBackup {
 impl FaultTracker {
     pub(super) fn new(plan: &Plan) -> Self {
         Self {
-            planned: plan.faults.clone(),
-            active: BTreeSet::new(),
-            started: BTreeSet::new(),
-            observed: BTreeSet::new(),
-            pending_effects: BTreeMap::new(),
-            backups: BTreeMap::new(),
-            lost_nodes: BTreeMap::new(),
-            cloned_nodes: BTreeMap::new(),
-            drained_replicas: BTreeMap::new(),
-            poisoner: Poisoner::default(),
+            planned_faults: plan.faults.clone(),
+            active_fault_indexes: BTreeSet::new(),
+            started_fault_indexes: BTreeSet::new(),
+            effective_fault_indexes: BTreeSet::new(),
+            expected_effects_by_fault: BTreeMap::new(),
+            disk_backups_by_fault: BTreeMap::new(),
+            lost_nodes_by_fault: BTreeMap::new(),
+            cloned_nodes_by_fault: BTreeMap::new(),
+            drained_replicas_by_fault: BTreeMap::new(),
+            poison_faults: PoisonFaultTracker::default(),
         }
     }
 
     fn planned_fault(&self, fault_index: usize) -> Option<Fault> {
-        self.planned.get(fault_index).map(|planned| planned.fault.clone())
+        self.planned_faults.get(fault_index).map(|planned| planned.fault.clone())
     }
 }
 
@@ -76,7 +76,7 @@ impl World {
     /// Schedules the start and the end of every fault in the plan. The plan's times count from the moment of
     /// this call.
     pub(super) fn schedule_faults(&mut self) {
-        for (fault_index, planned) in self.faults.planned.clone().into_iter().enumerate() {
+        for (fault_index, planned) in self.fault_tracker.planned_faults.clone().into_iter().enumerate() {
             let at_us = planned.at_ms * 1_000;
             let duration_us = planned.lasts_ms * 1_000;
             self.schedule_after_us(at_us, move |world| {
@@ -87,66 +87,74 @@ impl World {
     }
 
     fn begin_fault(&mut self, fault_index: usize) {
-        let Some(fault) = self.faults.planned_fault(fault_index) else { return };
-        if !self.can_inject(&fault) {
+        let Some(fault) = self.fault_tracker.planned_fault(fault_index) else { return };
+        if !self.can_inject_fault(&fault) {
             return;
         }
         let class = fault.class();
-        self.faults.active.insert(fault_index);
-        self.faults.started.insert(fault_index);
-        self.record(RunEvent::FaultStarted { fault: fault_index, class });
+        self.fault_tracker.active_fault_indexes.insert(fault_index);
+        self.fault_tracker.started_fault_indexes.insert(fault_index);
+        self.record_event(RunEvent::FaultStarted { fault_index, class });
         self.inject_fault(fault_index, fault);
     }
 
     /// Ends a fault if it is active.
     pub(super) fn end_fault(&mut self, fault_index: usize) {
-        let Some(fault) =
-            self.faults.planned_fault(fault_index).filter(|_| self.faults.active.contains(&fault_index))
+        let Some(fault) = self
+            .fault_tracker
+            .planned_fault(fault_index)
+            .filter(|_| self.fault_tracker.active_fault_indexes.contains(&fault_index))
         else {
             return;
         };
         // Check for effects first, because reverting the fault can erase the evidence.
         self.check_fault_effects();
-        self.faults.active.remove(&fault_index);
+        self.fault_tracker.active_fault_indexes.remove(&fault_index);
         let class = fault.class();
         self.revert_fault(fault_index, fault);
-        self.record(RunEvent::FaultEnded { fault: fault_index, class });
+        self.record_event(RunEvent::FaultEnded { fault_index, class });
     }
 
     /// Ends all active faults.
     pub(super) fn end_all_faults(&mut self) {
-        for fault_index in self.faults.active.clone() {
+        for fault_index in self.fault_tracker.active_fault_indexes.clone() {
             self.end_fault(fault_index);
         }
     }
 
     /// Records that a fault had an effect. Only the first call for each fault is recorded.
-    pub(super) fn mark_fault_observed(&mut self, fault_index: usize) {
-        let Some(fault) = self.faults.planned_fault(fault_index) else { return };
-        if self.faults.started.contains(&fault_index) && self.faults.observed.insert(fault_index) {
-            self.faults.pending_effects.remove(&fault_index);
-            self.record(RunEvent::FaultObserved { fault: fault_index, class: fault.class() });
+    pub(super) fn record_fault_had_effect(&mut self, fault_index: usize) {
+        let Some(fault) = self.fault_tracker.planned_fault(fault_index) else { return };
+        if self.fault_tracker.started_fault_indexes.contains(&fault_index)
+            && self.fault_tracker.effective_fault_indexes.insert(fault_index)
+        {
+            self.fault_tracker.expected_effects_by_fault.remove(&fault_index);
+            self.record_event(RunEvent::FaultTookEffect { fault_index, class: fault.class() });
         }
     }
 
     /// Returns whether `fault` can be injected in the cluster's current state. For example, the node that it
     /// targets must be running.
-    fn can_inject(&mut self, fault: &Fault) -> bool {
+    fn can_inject_fault(&mut self, fault: &Fault) -> bool {
         match fault {
             Fault::RegionLost { region } => self.can_lose_region(usize::from(*region)),
             Fault::RegionPowerLoss { region } => {
                 !self.running_nodes_in_region(usize::from(*region)).is_empty()
             }
-            Fault::DrainNode { node } | Fault::RetireNode { node } => self.can_drain(*node),
-            _ => fault.node().is_none_or(|node| {
-                self.machine(node).is_some_and(|machine| machine.is_up() && !machine.is_retired)
+            Fault::DrainNode { node } | Fault::RetireNode { node } => self.can_drain_node(*node),
+            _ => fault.target_node().is_none_or(|node| {
+                self.machine_mut(node)
+                    .is_some_and(|machine| machine.is_running_and_unpaused() && !machine.is_decommissioned)
             }),
         }
     }
 
     /// Returns the nodes of `region` that are running and not paused.
     fn running_nodes_in_region(&self, region: usize) -> Vec<NodeId> {
-        let up = self.nodes.iter().filter(|machine| machine.region == region && machine.is_up());
+        let up = self
+            .machines
+            .iter()
+            .filter(|machine| machine.region_index == region && machine.is_running_and_unpaused());
         up.map(|machine| machine.id).collect()
     }
 
@@ -163,20 +171,22 @@ impl World {
             }
             Fault::ZoneLoss { node } => {
                 let mut nodes = self.plan.shape.nodes_in_same_zone(node);
-                nodes.retain(|node| self.machine(*node).is_some_and(|machine| machine.is_up()));
+                nodes.retain(|node| {
+                    self.machine_mut(*node).is_some_and(|machine| machine.is_running_and_unpaused())
+                });
                 self.inject_power_loss(fault_index, nodes, false);
             }
-            Fault::Pause { node } => self.pause(node),
+            Fault::Pause { node } => self.pause_node(node),
             Fault::ClockDrift { node, ppm } => {
                 self.inject_clock_fault(fault_index, node, |clock| clock.set_drift_ppm(ppm))
             }
             Fault::ClockStep { node, by_ms } => {
-                self.inject_clock_fault(fault_index, node, |clock| clock.step(by_ms))
+                self.inject_clock_fault(fault_index, node, |clock| clock.shift_wall_clock(by_ms))
             }
             Fault::BootClockBack { node, by_ms } => {
                 self.cut_power(node, false);
                 let by_ms = i64::try_from(by_ms).unwrap_or(i64::MAX);
-                self.inject_clock_fault(fault_index, node, |clock| clock.step(-by_ms));
+                self.inject_clock_fault(fault_index, node, |clock| clock.shift_wall_clock(-by_ms));
                 self.start_node(node);
             }
             Fault::RollingRestart => self.schedule_rolling_restart(fault_index),
@@ -195,10 +205,10 @@ impl World {
             Fault::PowerLoss { node, .. } | Fault::LongOutage { node } => self.start_node(node),
             Fault::RegionPowerLoss { region } => {
                 let region_machines =
-                    self.nodes.iter().filter(|machine| machine.region == usize::from(region));
+                    self.machines.iter().filter(|machine| machine.region_index == usize::from(region));
                 let down: Vec<NodeId> = region_machines.map(|machine| machine.id).collect();
                 for node in down {
-                    self.start_if_down(node);
+                    self.start_node_if_down(node);
                 }
             }
             Fault::ZoneLoss { node } => {
@@ -206,19 +216,21 @@ impl World {
                     .shape
                     .nodes_in_same_zone(node)
                     .into_iter()
-                    .for_each(|node| self.start_if_down(node));
+                    .for_each(|node| self.start_node_if_down(node));
             }
             Fault::Pause { node } => {
-                if self.machine(node).is_some_and(|machine| !machine.deferred_actions.is_empty()) {
-                    self.mark_fault_observed(fault_index);
+                if self.machine_mut(node).is_some_and(|machine| !machine.actions_awaiting_resume.is_empty()) {
+                    self.record_fault_had_effect(fault_index);
                 }
-                self.resume(node);
+                self.resume_node(node);
             }
             Fault::ClockDrift { node, .. } => self.revert_clock_fault(node, |clock| clock.set_drift_ppm(0)),
-            Fault::ClockStep { node, by_ms } => self.revert_clock_fault(node, |clock| clock.step(-by_ms)),
+            Fault::ClockStep { node, by_ms } => {
+                self.revert_clock_fault(node, |clock| clock.shift_wall_clock(-by_ms))
+            }
             Fault::BootClockBack { node, by_ms } => {
                 let by_ms = i64::try_from(by_ms).unwrap_or(i64::MAX);
-                self.revert_clock_fault(node, |clock| clock.step(by_ms));
+                self.revert_clock_fault(node, |clock| clock.shift_wall_clock(by_ms));
             }
             fault => {
                 if !self.revert_network_fault(fault_index, &fault)
@@ -234,11 +246,11 @@ impl World {
         for node in nodes {
             self.cut_power(node, torn);
         }
-        self.mark_fault_observed(fault_index);
+        self.record_fault_had_effect(fault_index);
     }
 
-    fn start_if_down(&mut self, node: NodeId) {
-        if self.machine(node).is_some_and(|machine| machine.state == NodeState::Down) {
+    fn start_node_if_down(&mut self, node: NodeId) {
+        if self.machine_mut(node).is_some_and(|machine| machine.state == NodeState::Down) {
             self.start_node(node);
         }
     }
@@ -249,27 +261,30 @@ impl World {
         node: NodeId,
         adjust: impl FnOnce(&super::clock::NodeClock),
     ) {
-        let Some(machine) = self.machine(node) else { return };
+        let Some(machine) = self.machine_mut(node) else { return };
         adjust(&machine.clock);
-        machine.clock.set_faulted(true);
-        self.faults.pending_effects.insert(fault_index, ExpectedEffect::ClockRead(node));
+        machine.clock.set_fault_active(true);
+        self.fault_tracker
+            .expected_effects_by_fault
+            .insert(fault_index, ExpectedEffect::FaultyClockRead(node));
     }
 
     fn revert_clock_fault(&mut self, node: NodeId, adjust: impl FnOnce(&super::clock::NodeClock)) {
-        let Some(machine) = self.machine(node) else { return };
+        let Some(machine) = self.machine_mut(node) else { return };
         adjust(&machine.clock);
-        machine.clock.set_faulted(false);
+        machine.clock.set_fault_active(false);
     }
 
     fn schedule_rolling_restart(&mut self, fault_index: usize) {
-        let duration_ms = self.faults.planned.get(fault_index).map_or(0, |planned| planned.lasts_ms);
-        let nodes: Vec<NodeId> = self.nodes.iter().map(|machine| machine.id).collect();
+        let duration_ms =
+            self.fault_tracker.planned_faults.get(fault_index).map_or(0, |planned| planned.lasts_ms);
+        let nodes: Vec<NodeId> = self.machines.iter().map(|machine| machine.id).collect();
         let step_us = duration_ms * 1_000 / (nodes.len() as u64 + 1);
         for (position, node) in (0..).zip(nodes) {
             self.schedule_after_us(step_us * position, move |world| {
-                if world.machine(node).is_some_and(|machine| machine.is_up()) {
-                    world.mark_fault_observed(fault_index);
-                    world.restart(node);
+                if world.machine_mut(node).is_some_and(|machine| machine.is_running_and_unpaused()) {
+                    world.record_fault_had_effect(fault_index);
+                    world.restart_node_gracefully(node);
                 }
             });
         }

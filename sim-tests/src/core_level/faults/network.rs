@@ -1,29 +1,33 @@
 //! Network faults: partitions, packet loss, duplication, reordering, delays and connection resets.
 
 use super::World;
-use crate::core_level::network::{NetworkFault, PartitionScope};
-use crate::plan::{Fault, PartitionMode};
+use crate::core_level::network::{NetworkFault, NetworkPartitionScope};
+use crate::plan::{Fault, NetworkPartitionMode};
 
 fn to_network_fault(fault: &Fault) -> Option<NetworkFault> {
     Some(match fault {
         Fault::RegionCut { region, cut } => {
-            NetworkFault::Partition(PartitionScope::Region(usize::from(*region)), *cut)
+            NetworkFault::Partition(NetworkPartitionScope::Region(usize::from(*region)), *cut)
         }
-        Fault::Partition { left, cut } => NetworkFault::Partition(PartitionScope::Nodes(left.clone()), *cut),
-        Fault::OneWay { from, to } => {
-            NetworkFault::Partition(PartitionScope::OneWay { from: *from, to: *to }, PartitionMode::Drop)
+        Fault::Partition { left, cut } => {
+            NetworkFault::Partition(NetworkPartitionScope::Nodes(left.clone()), *cut)
         }
-        Fault::Bridge { node, left } => NetworkFault::Partition(
-            PartitionScope::Bridged { bridge: *node, left: left.clone() },
-            PartitionMode::Drop,
+        Fault::OneWay { from, to } => NetworkFault::Partition(
+            NetworkPartitionScope::OneWay { from: *from, to: *to },
+            NetworkPartitionMode::Drop,
         ),
-        Fault::Clog { from, to } => {
-            NetworkFault::Partition(PartitionScope::OneWay { from: *from, to: *to }, PartitionMode::Hold)
-        }
-        Fault::Loss { permille } => NetworkFault::Loss { permille: *permille },
-        Fault::Duplicate { permille } => NetworkFault::Duplicate { permille: *permille },
-        Fault::Reorder { permille } => NetworkFault::Reorder { permille: *permille },
-        Fault::Delay { extra_ms } => NetworkFault::Delay { extra_ms: *extra_ms },
+        Fault::Bridge { node, left } => NetworkFault::Partition(
+            NetworkPartitionScope::SplitExceptBridge { bridge: *node, left: left.clone() },
+            NetworkPartitionMode::Drop,
+        ),
+        Fault::Clog { from, to } => NetworkFault::Partition(
+            NetworkPartitionScope::OneWay { from: *from, to: *to },
+            NetworkPartitionMode::Hold,
+        ),
+        Fault::Loss { permille } => NetworkFault::PacketLoss { permille: *permille },
+        Fault::Duplicate { permille } => NetworkFault::DuplicateBatches { permille: *permille },
+        Fault::Reorder { permille } => NetworkFault::ReorderEntries { permille: *permille },
+        Fault::Delay { extra_ms } => NetworkFault::CrossRegionDelay { extra_ms: *extra_ms },
         _ => return None,
     })
 }
@@ -34,14 +38,14 @@ impl World {
         if let Fault::Reset { a, b } = fault {
             for conn in self.connections_between(*a, *b) {
                 self.reset_connection(conn);
-                self.mark_fault_observed(fault_index);
+                self.record_fault_had_effect(fault_index);
             }
             return true;
         }
-        let trouble = to_network_fault(fault);
-        let is_network_fault = trouble.is_some();
-        if let Some(trouble) = trouble {
-            self.network.add_fault(fault_index, trouble);
+        let network_fault = to_network_fault(fault);
+        let is_network_fault = network_fault.is_some();
+        if let Some(network_fault) = network_fault {
+            self.network.add_fault(fault_index, network_fault);
         }
         is_network_fault
     }

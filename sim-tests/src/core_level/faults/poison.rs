@@ -20,40 +20,42 @@ pub(in crate::core_level) const POISON_ATTRIBUTE: &str = "poison";
 
 /// Returns whether a log entry's payload contains `POISON_ATTRIBUTE`, which marks forged entries. Payloads
 /// that were replaced with random bytes or zeros are not detected.
-pub(in crate::core_level) fn is_poisoned(fragment: &[u8]) -> bool {
+pub(in crate::core_level) fn contains_poison_attribute(fragment: &[u8]) -> bool {
     fragment.windows(POISON_ATTRIBUTE.len()).any(|bytes| bytes == POISON_ATTRIBUTE.as_bytes())
 }
 
 /// The maximum number of log entries that one `Poison` fault replaces with malformed or forged entries.
-const POISONED_ENTRIES_MAX: usize = 8;
+const POISONED_ENTRIES_PER_FAULT_MAX: usize = 8;
 
 /// The size of a log entry payload that exceeds the decoder's limit by one byte.
-const OVERSIZE_BYTES: usize = (4 << 20) + 1;
+const OVERSIZED_FRAGMENT_BYTES: usize = (4 << 20) + 1;
 
 const DECADE_MS: u64 = 10 * 365 * 86_400_000;
 
 /// Tracks the active `Poison` faults, which corrupt the log entries that a node receives. Stores each fault's
 /// target node and the number of entries that it has corrupted.
 #[derive(Default)]
-pub(super) struct Poisoner {
-    faults: BTreeMap<usize, (NodeId, usize)>,
+pub(super) struct PoisonFaultTracker {
+    target_and_count_by_fault: BTreeMap<usize, (NodeId, usize)>,
 }
 
-impl Poisoner {
-    pub(super) fn begin(&mut self, fault_index: usize, node: NodeId) {
-        self.faults.insert(fault_index, (node, 0));
+impl PoisonFaultTracker {
+    pub(super) fn begin_fault(&mut self, fault_index: usize, node: NodeId) {
+        self.target_and_count_by_fault.insert(fault_index, (node, 0));
     }
 
-    pub(super) fn end(&mut self, fault_index: usize) {
-        self.faults.remove(&fault_index);
+    pub(super) fn end_fault(&mut self, fault_index: usize) {
+        self.target_and_count_by_fault.remove(&fault_index);
     }
 
     /// Returns the index of a `Poison` fault that targets `node` and may corrupt one more log entry. The
     /// entry is counted against that fault's limit.
-    fn try_claim_entry(&mut self, node: NodeId) -> Option<usize> {
-        let can_poison =
-            |(target, count): &&mut (NodeId, usize)| *target == node && *count < POISONED_ENTRIES_MAX;
-        let mut faults = self.faults.iter_mut().map(|(fault_index, fault)| (*fault_index, fault));
+    fn try_reserve_poisoned_entry(&mut self, node: NodeId) -> Option<usize> {
+        let can_poison = |(target, count): &&mut (NodeId, usize)| {
+            *target == node && *count < POISONED_ENTRIES_PER_FAULT_MAX
+        };
+        let mut faults =
+            self.target_and_count_by_fault.iter_mut().map(|(fault_index, fault)| (*fault_index, fault));
         let (fault_index, (_, count)) = faults.find(|(_, fault)| can_poison(fault))?;
         *count += 1;
         Some(fault_index)
@@ -69,33 +71,38 @@ impl World {
         mut entries: Vec<LogEntry>,
     ) -> Vec<LogEntry> {
         let duplicate = |effect: &NetworkFault| match effect {
-            NetworkFault::Duplicate { permille } => Some(*permille),
+            NetworkFault::DuplicateBatches { permille } => Some(*permille),
             _ => None,
         };
-        if let Some(fault) = self.network.roll_for_fault(&mut self.rng, duplicate) {
-            self.mark_fault_observed(fault);
-            self.apply_after_delay(process, entries.clone(), 3_000_000);
+        if let Some(fault) = self.network.sample_fault_for_message(&mut self.rng, duplicate) {
+            self.record_fault_had_effect(fault);
+            self.apply_entries_after_delay(process, entries.clone(), 3_000_000);
         }
         let reorder = |effect: &NetworkFault| match effect {
-            NetworkFault::Reorder { permille } => Some(*permille),
+            NetworkFault::ReorderEntries { permille } => Some(*permille),
             _ => None,
         };
-        if let Some(fault) = self.network.roll_for_fault(&mut self.rng, reorder) {
-            self.mark_fault_observed(fault);
+        if let Some(fault) = self.network.sample_fault_for_message(&mut self.rng, reorder) {
+            self.record_fault_had_effect(fault);
             for index in (1..entries.len()).rev() {
                 let other = self.rng.random_range(0..=index);
                 entries.swap(index, other);
             }
             // Delay one entry, so that later batches overtake it.
             if let Some(late) = entries.pop() {
-                self.apply_after_delay(process, vec![late], 500_000);
+                self.apply_entries_after_delay(process, vec![late], 500_000);
             }
         }
         self.poison_random_entry(process, entries)
     }
 
     /// Applies entries after a random delay, as if they had arrived over another route.
-    fn apply_after_delay(&mut self, process: (NodeId, u64), entries: Vec<LogEntry>, delay_us_max: u64) {
+    fn apply_entries_after_delay(
+        &mut self,
+        process: (NodeId, u64),
+        entries: Vec<LogEntry>,
+        delay_us_max: u64,
+    ) {
         let delay_us = self.rng.random_range(1_000..=delay_us_max);
         self.schedule_on_node(process, delay_us, move |world| {
             let Some(running) = world.running_node(process) else { return };
@@ -109,30 +116,32 @@ impl World {
         if entries.is_empty() {
             return entries;
         }
-        let Some(fault) = self.faults.poisoner.try_claim_entry(process.0) else { return entries };
+        let Some(fault) = self.fault_tracker.poison_faults.try_reserve_poisoned_entry(process.0) else {
+            return entries;
+        };
         let index = self.rng.random_range(0..entries.len());
         let (Some(valid_entry), Some(running)) = (entries.get(index).cloned(), self.running_node(process))
         else {
             return entries;
         };
         let engine = running.context.engine.clone();
-        let origin = running.context.origin;
+        let origin = running.context.write_origin;
         let kind = self.rng.random_range(0..5);
-        let wall_ms = self.machine(process.0).map_or(0, |machine| machine.clock.peek_wall_ms());
+        let wall_ms = self.machine_mut(process.0).map_or(0, |machine| machine.clock.peek_wall_ms());
         let Some(poisoned) = make_poisoned_entry(&valid_entry, kind, origin, wall_ms, &mut self.rng) else {
             return entries;
         };
-        self.mark_fault_observed(fault);
-        self.trace(&("poison", process, kind));
+        self.record_fault_had_effect(fault);
+        self.add_to_trace_hash(&("poison", process, kind));
         // Also deliver the valid entry over another route, so that the write is not lost.
-        self.apply_after_delay(process, vec![valid_entry], 2_000_000);
+        self.apply_entries_after_delay(process, vec![valid_entry], 2_000_000);
         if let Some(entry) = entries.get_mut(index) {
             *entry = poisoned;
         }
         let rejected_before = engine.stats().refused_entries;
         self.schedule_on_node(process, 1_000, move |world| {
             if engine.stats().refused_entries > rejected_before {
-                world.record(RunEvent::PoisonRejected { node: process.0 });
+                world.record_event(RunEvent::PoisonRejected { node: process.0 });
             }
         });
         entries
@@ -153,7 +162,7 @@ fn make_poisoned_entry(
     };
     let fragment = match kind {
         0 => Bytes::from(random_bytes(rng)),
-        1 => Bytes::from(vec![0; OVERSIZE_BYTES]),
+        1 => Bytes::from(vec![0; OVERSIZED_FRAGMENT_BYTES]),
         // The entry claims to come from the receiver, which never wrote it.
         2 => {
             return Some(LogEntry {

@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_node::engine::LogEntry;
-use sojourn_node::replication::LinkOrigin;
+use sojourn_node::replication::LinkIdentity;
 use sojourn_node::replication::batch::{BatchContext, Decoder, Encoder};
 use sojourn_node::replication::core::{Event, Message};
 use sojourn_node::session::Origin;
 use sojourn_proto::replication::v1 as pb;
 
 use self::stream::FrameStream;
-use super::faults::is_poisoned;
+use super::faults::contains_poison_attribute;
 use super::node::OpenLink;
 use super::world::World;
 use crate::plan::NodeId;
@@ -26,8 +26,8 @@ use crate::record::RunEvent;
 /// A unit of data sent over a connection.
 pub(super) enum Frame {
     Hello(pb::Frame),
-    Batch(Bytes),
-    Message(Message),
+    EntryBatch(Bytes),
+    ReplicationMessage(Message),
     /// The sender closed the connection.
     Close,
 }
@@ -36,13 +36,13 @@ pub(super) enum Frame {
 /// 1 for the node that accepted. Each stream carries the frames that its side sends.
 pub(super) struct LinkConnection {
     ends: [ConnectionEnd; 2],
-    streams: [FrameStream; 2],
+    outgoing_streams: [FrameStream; 2],
 }
 
 /// One node's end of a connection.
 struct ConnectionEnd {
     node: NodeId,
-    generation: u64,
+    process_generation: u64,
     is_open: bool,
     link: Option<EstablishedLink>,
     inbox: VecDeque<Frame>,
@@ -53,7 +53,7 @@ struct ConnectionEnd {
 
 /// The replication state of one end of a connection. It exists once the handshake has identified the peer.
 struct EstablishedLink {
-    peer: Origin,
+    peer_origin: Origin,
     id: u64,
     encoder: Encoder,
     decoder: Decoder,
@@ -70,12 +70,19 @@ impl LinkConnection {
 }
 
 impl ConnectionEnd {
-    fn new((node, generation): (NodeId, u64)) -> Self {
-        Self { node, generation, is_open: true, link: None, inbox: VecDeque::new(), is_applying_batch: false }
+    fn new((node, process_generation): (NodeId, u64)) -> Self {
+        Self {
+            node,
+            process_generation,
+            is_open: true,
+            link: None,
+            inbox: VecDeque::new(),
+            is_applying_batch: false,
+        }
     }
 
     fn process_id(&self) -> (NodeId, u64) {
-        (self.node, self.generation)
+        (self.node, self.process_generation)
     }
 }
 
@@ -89,51 +96,61 @@ impl World {
         let Some(link) = &mut connection.end_mut(side).link else { return };
         let compress_bytes_min = if is_cross_region { 512 } else { usize::MAX };
         let batch = link.encoder.encode(entries, relay, compress_bytes_min);
-        if entries.iter().any(|entry| is_poisoned(&entry.fragment)) {
-            self.record(RunEvent::PoisonSpread { node: from });
+        if entries.iter().any(|entry| contains_poison_attribute(&entry.fragment)) {
+            self.record_event(RunEvent::PoisonSpread { node: from });
         }
-        self.send_frame(conn, side, Frame::Batch(batch.into()));
+        self.send_frame(conn, side, Frame::EntryBatch(batch.into()));
     }
 
     /// Registers a connection as the node's replication link to `peer`, after a successful handshake. If the
     /// node already has a link to that peer, one of the two links is closed.
-    fn register_link(&mut self, connection_id: u64, side: usize, peer: Origin) {
+    fn register_link(&mut self, connection_id: u64, connection_side: usize, peer_origin: Origin) {
         let Some(open) = self.connections.get(&connection_id) else { return };
-        let process = open.end(side).process_id();
+        let process = open.end(connection_side).process_id();
         let Some(running) = self.running_node(process) else { return };
-        let origin = LinkOrigin {
-            peer,
-            dialer: if side == 0 { running.context.origin.replica } else { peer.replica },
+        let link_origin = LinkIdentity {
+            peer: peer_origin,
+            dialer: if connection_side == 0 {
+                running.context.write_origin.replica
+            } else {
+                peer_origin.replica
+            },
         };
-        if running.links.get(&peer.replica).is_some_and(|open| !origin.replaces(open.origin)) {
-            return self.close_connection(connection_id, side);
+        if running
+            .links_by_peer
+            .get(&peer_origin.replica)
+            .is_some_and(|open| !link_origin.should_replace(open.link_origin))
+        {
+            return self.close_connection(connection_id, connection_side);
         }
-        running.links_opened += 1;
-        let id = running.links_opened;
-        let me = running.context.origin;
+        running.opened_link_count += 1;
+        let id = running.opened_link_count;
+        let me = running.context.write_origin;
         let partition_count = running.context.engine.config().partition_count;
-        let older = running.links.insert(peer.replica, OpenLink { id, connection_id, side, origin });
+        let older = running
+            .links_by_peer
+            .insert(peer_origin.replica, OpenLink { id, connection_id, connection_side, link_origin });
         let context = |sender| BatchContext { sender, partition_count };
         let encoder = Encoder::new(context(me));
-        let decoder = Decoder::new(context(peer));
+        let decoder = Decoder::new(context(peer_origin));
         if let Some(open) = self.connections.get_mut(&connection_id) {
-            open.end_mut(side).link = Some(EstablishedLink { peer, id, encoder, decoder });
+            open.end_mut(connection_side).link = Some(EstablishedLink { peer_origin, id, encoder, decoder });
         }
-        self.trace(&("linked", process, peer));
-        self.handle_replication_event(process, Event::Connected { peer, link: id });
+        self.add_to_trace_hash(&("linked", process, peer_origin));
+        self.handle_replication_event(process, Event::Connected { peer: peer_origin, link: id });
         if let Some(older) = older {
-            self.close_connection(older.connection_id, older.side);
+            self.close_connection(older.connection_id, older.connection_side);
         }
     }
 
     /// Closes one side of a connection, and notifies the other side.
     pub(super) fn close_connection(&mut self, conn: u64, side: usize) {
         self.send_frame(conn, side, Frame::Close);
-        self.close_silently(conn, side);
+        self.close_connection_silently(conn, side);
     }
 
     /// Closes one side of a connection without notifying the other side.
-    fn close_silently(&mut self, conn: u64, side: usize) {
+    fn close_connection_silently(&mut self, conn: u64, side: usize) {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         let end = connection.end_mut(side);
         if !std::mem::replace(&mut end.is_open, false) {
@@ -143,19 +160,19 @@ impl World {
         let process = end.process_id();
         let link = end.link.take();
         if let Some(link) = link {
-            let peer = link.peer.replica;
+            let peer = link.peer_origin.replica;
             // A newer link to the same peer may have replaced this one, and must stay registered.
             if let Some(running) = self.running_node(process)
-                && running.links.get(&peer).is_some_and(|current| current.id == link.id)
+                && running.links_by_peer.get(&peer).is_some_and(|current| current.id == link.id)
             {
-                running.links.remove(&peer);
+                running.links_by_peer.remove(&peer);
             }
-            self.trace(&("unlinked", process, peer));
+            self.add_to_trace_hash(&("unlinked", process, peer));
             self.handle_replication_event(process, Event::Disconnected { peer, link: link.id });
-            self.redial_after_accepted(process, peer);
+            self.redial_after_inbound_link_closed(process, peer);
         }
         if side == 0 {
-            self.redial(conn);
+            self.schedule_redial(conn);
         }
         if self
             .connections
@@ -169,16 +186,16 @@ impl World {
     /// Breaks both ends of a connection immediately, and drops the frames in flight.
     pub(super) fn reset_connection(&mut self, conn: u64) {
         if let Some(connection) = self.connections.get_mut(&conn) {
-            connection.streams.iter_mut().for_each(FrameStream::clear);
+            connection.outgoing_streams.iter_mut().for_each(FrameStream::clear);
         }
-        self.close_silently(conn, 0);
-        self.close_silently(conn, 1);
+        self.close_connection_silently(conn, 0);
+        self.close_connection_silently(conn, 1);
     }
 
     /// Closes all connections of a node, as the OS does when a process exits.
     pub(super) fn close_node_connections(&mut self, node: NodeId) {
-        let Some(machine) = self.machine(node) else { return };
-        let generation = machine.generation;
+        let Some(machine) = self.machine_mut(node) else { return };
+        let generation = machine.process_generation;
         let ends: Vec<(u64, usize)> = self.open_connection_ends((node, generation));
         for (conn, side) in ends {
             self.send_frame(conn, side, Frame::Close);

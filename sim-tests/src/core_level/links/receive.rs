@@ -21,30 +21,34 @@ impl World {
             if end.is_applying_batch || !end.is_open {
                 return;
             }
-            let Some(machine) = self.nodes.get_mut(usize::from(process.0.0)) else { return };
+            let Some(machine) = self.machines.get_mut(usize::from(process.0.0)) else { return };
             if machine.is_paused {
-                machine.deferred_actions.push(Box::new(move |world| world.process_inbox(conn, side)));
+                machine.actions_awaiting_resume.push(Box::new(move |world| world.process_inbox(conn, side)));
                 return;
             }
             let Some(frame) = end.inbox.pop_front() else { return };
             match frame {
                 Frame::Hello(first) => self.handle_hello(conn, side, first),
                 Frame::Close => self.close_connection(conn, side),
-                Frame::Message(message) => {
+                Frame::ReplicationMessage(message) => {
                     let Some((peer, id)) = self.peer_and_link_id(conn, side) else { continue };
                     if let Some(running) = self.running_node(process) {
-                        running.context.acks.record_message(running.context.origin, peer, &message);
+                        running.context.write_confirmations.record_message(
+                            running.context.write_origin,
+                            peer,
+                            &message,
+                        );
                     }
                     self.handle_replication_event(process, Event::Received { from: peer, link: id, message });
                 }
-                Frame::Batch(bytes) => self.apply_batch(conn, side, bytes),
+                Frame::EntryBatch(bytes) => self.apply_batch(conn, side, bytes),
             }
         }
     }
 
     fn peer_and_link_id(&self, conn: u64, side: usize) -> Option<(sojourn_node::session::ReplicaId, u64)> {
         let link = self.connections.get(&conn)?.end(side).link.as_ref()?;
-        Some((link.peer.replica, link.id))
+        Some((link.peer_origin.replica, link.id))
     }
 
     fn apply_batch(&mut self, conn: u64, side: usize, bytes: bytes::Bytes) {
@@ -53,11 +57,11 @@ impl World {
         let process = connection.end(side).process_id();
         let Some(link) = &mut connection.end_mut(side).link else { return };
         let Some(running) =
-            self.nodes.get(usize::from(process.0.0)).and_then(|machine| machine.running.as_ref())
+            self.machines.get(usize::from(process.0.0)).and_then(|machine| machine.running_process.as_ref())
         else {
             return;
         };
-        let config = &running.context.config;
+        let config = &running.context.replication_config;
         let limits = BatchLimits {
             raw_bytes_max: config.batch_bytes_max * 2,
             entries_max: config.batch_entries_max * 2,
@@ -80,9 +84,9 @@ impl World {
             }
             match applied {
                 Ok(applied) => {
-                    let (event, dots_to_confirm) = incoming.finish(peer, id, applied);
+                    let (event, dots_to_confirm) = incoming.into_event_and_confirmations(peer, id, applied);
                     world.handle_replication_event(process, event);
-                    world.confirm_once_synced(process, dots_to_confirm);
+                    world.confirm_writes_after_disk_sync(process, dots_to_confirm);
                 }
                 Err(_) => world.close_connection(conn, side),
             }
@@ -94,7 +98,7 @@ impl World {
 
     /// Waits until this node's disk has synced the writes that `dots` identify, and then confirms those
     /// writes to the nodes that accepted them.
-    fn confirm_once_synced(&mut self, process: (NodeId, u64), dots: Vec<(Partition, Dot)>) {
+    fn confirm_writes_after_disk_sync(&mut self, process: (NodeId, u64), dots: Vec<(Partition, Dot)>) {
         if dots.is_empty() {
             return;
         }

@@ -6,12 +6,12 @@ use std::collections::VecDeque;
 use sojourn_node::env::Rng;
 
 use super::{Frame, LinkConnection};
-use crate::core_level::network::{NetworkFault, PathState};
+use crate::core_level::network::{NetworkFault, Reachability};
 use crate::core_level::world::World;
-use crate::plan::PartitionMode;
+use crate::plan::NetworkPartitionMode;
 
 /// TCP's initial retransmission timeout.
-const RETRANSMIT_US: u64 = 200_000;
+const INITIAL_RETRANSMIT_TIMEOUT_US: u64 = 200_000;
 
 /// The probability that a lost packet resets the connection, in parts per thousand.
 const RESET_ON_LOSS_PERMILLE: u32 = 20;
@@ -23,10 +23,10 @@ const RESET_ON_HEAL_PERCENT: u32 = 50;
 /// The frames in flight in one direction of a connection.
 #[derive(Default)]
 pub(super) struct FrameStream {
-    in_flight: VecDeque<Frame>,
-    last_arrival_us: u64,
+    in_flight_frames: VecDeque<Frame>,
+    latest_scheduled_arrival_us: u64,
     /// The number of frames that would have arrived by now, but that a network partition is holding back.
-    blocked_frames: usize,
+    blocked_frame_count: usize,
     /// Whether a network partition dropped any frame of this stream, instead of only delaying it. If so, the
     /// connection may be reset when the partition heals.
     has_dropped_frames: bool,
@@ -34,7 +34,7 @@ pub(super) struct FrameStream {
 
 impl FrameStream {
     pub(super) fn clear(&mut self) {
-        *self = Self { last_arrival_us: self.last_arrival_us, ..Self::default() };
+        *self = Self { latest_scheduled_arrival_us: self.latest_scheduled_arrival_us, ..Self::default() };
     }
 }
 
@@ -49,12 +49,12 @@ impl World {
         let to = connection.end(side ^ 1).node;
         let mut delay_us = self.sample_latency_us(from, to);
         let loss = |effect: &NetworkFault| match effect {
-            NetworkFault::Loss { permille } => Some(*permille),
+            NetworkFault::PacketLoss { permille } => Some(*permille),
             _ => None,
         };
-        let mut retransmit_delay_us = RETRANSMIT_US;
-        while let Some(fault) = self.network.roll_for_fault(&mut self.rng, loss) {
-            self.mark_fault_observed(fault);
+        let mut retransmit_delay_us = INITIAL_RETRANSMIT_TIMEOUT_US;
+        while let Some(fault) = self.network.sample_fault_for_message(&mut self.rng, loss) {
+            self.record_fault_had_effect(fault);
             if self.rng.random_range(0..1_000) < RESET_ON_LOSS_PERMILLE {
                 return self.schedule_after_us(0, move |world| world.reset_connection(conn));
             }
@@ -63,36 +63,36 @@ impl World {
         }
         let at_us = self.now_us() + delay_us;
         let Some(stream) =
-            self.connections.get_mut(&conn).and_then(|connection| connection.streams.get_mut(side))
+            self.connections.get_mut(&conn).and_then(|connection| connection.outgoing_streams.get_mut(side))
         else {
             return;
         };
-        stream.in_flight.push_back(frame);
+        stream.in_flight_frames.push_back(frame);
         // A frame never arrives before the previous one, even if its own latency is lower.
-        stream.last_arrival_us = stream.last_arrival_us.max(at_us);
-        let at_us = stream.last_arrival_us;
+        stream.latest_scheduled_arrival_us = stream.latest_scheduled_arrival_us.max(at_us);
+        let at_us = stream.latest_scheduled_arrival_us;
         self.schedule_at_us(at_us, move |world| world.deliver_next_frame(conn, side));
     }
 
     /// Delivers the next frame of a stream, unless a network partition blocks it.
     fn deliver_next_frame(&mut self, conn: u64, side: usize) {
         let Some(connection) = self.connections.get(&conn) else { return };
-        let path = self.network.path_state(connection.end(side).node, connection.end(side ^ 1).node);
+        let path = self.network.reachability(connection.end(side).node, connection.end(side ^ 1).node);
         let Some(stream) =
-            self.connections.get_mut(&conn).and_then(|connection| connection.streams.get_mut(side))
+            self.connections.get_mut(&conn).and_then(|connection| connection.outgoing_streams.get_mut(side))
         else {
             return;
         };
-        if let PathState::Blocked { fault, mode } = path {
-            stream.blocked_frames += 1;
-            stream.has_dropped_frames |= mode == PartitionMode::Drop;
-            return self.mark_fault_observed(fault);
+        if let Reachability::Blocked { fault, mode } = path {
+            stream.blocked_frame_count += 1;
+            stream.has_dropped_frames |= mode == NetworkPartitionMode::Drop;
+            return self.record_fault_had_effect(fault);
         }
-        if stream.blocked_frames > 0 {
-            stream.blocked_frames += 1;
+        if stream.blocked_frame_count > 0 {
+            stream.blocked_frame_count += 1;
             return;
         }
-        if let Some(frame) = stream.in_flight.pop_front() {
+        if let Some(frame) = stream.in_flight_frames.pop_front() {
             self.deliver_frame(conn, side ^ 1, frame);
         }
     }
@@ -101,17 +101,21 @@ impl World {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         let end = connection.end_mut(side);
         if end.is_open
-            && self.nodes.get(usize::from(end.node.0)).is_some_and(|node| node.generation == end.generation)
+            && self
+                .machines
+                .get(usize::from(end.node.0))
+                .is_some_and(|node| node.process_generation == end.process_generation)
         {
             end.inbox.push_back(frame);
             return self.process_inbox(conn, side);
         }
         // The receiving process is gone. A restarted node resets the unknown connection, but a node that is
         // down does not respond.
-        let is_running = self.nodes.get(usize::from(end.node.0)).is_some_and(|node| node.running.is_some());
+        let is_running =
+            self.machines.get(usize::from(end.node.0)).is_some_and(|node| node.running_process.is_some());
         end.is_open = false;
         if is_running {
-            self.schedule_after_us(0, move |world| world.close_silently(conn, side ^ 1));
+            self.schedule_after_us(0, move |world| world.close_connection_silently(conn, side ^ 1));
         } else if !connection.end(side ^ 1).is_open {
             self.schedule_connection_cleanup(conn);
         }
@@ -120,8 +124,9 @@ impl World {
     /// Resumes delivery on every stream whose network partition has healed.
     pub(in crate::core_level) fn deliver_blocked_frames(&mut self) {
         let is_unblocked = |world: &Self, conn: &LinkConnection, side: usize| {
-            conn.streams.get(side).is_some_and(|stream| stream.blocked_frames > 0)
-                && world.network.path_state(conn.end(side).node, conn.end(side ^ 1).node) == PathState::Open
+            conn.outgoing_streams.get(side).is_some_and(|stream| stream.blocked_frame_count > 0)
+                && world.network.reachability(conn.end(side).node, conn.end(side ^ 1).node)
+                    == Reachability::Reachable
         };
         let waiting: Vec<(u64, usize)> = self
             .connections
@@ -134,8 +139,8 @@ impl World {
             let Some(connection) = self.connections.get_mut(&conn) else { continue };
             let from = connection.end(side).node;
             let to = connection.end(side ^ 1).node;
-            let Some(stream) = connection.streams.get_mut(side) else { continue };
-            let blocked_frames = std::mem::take(&mut stream.blocked_frames);
+            let Some(stream) = connection.outgoing_streams.get_mut(side) else { continue };
+            let blocked_frames = std::mem::take(&mut stream.blocked_frame_count);
             if std::mem::take(&mut stream.has_dropped_frames)
                 && self.rng.random_range(0..100) < RESET_ON_HEAL_PERCENT
             {

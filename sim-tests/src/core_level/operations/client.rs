@@ -5,13 +5,13 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sojourn_node::coordinator::{Target, WriteOptions};
+use sojourn_node::coordinator::{SessionTarget, WriteOptions};
 use sojourn_node::engine;
 use sojourn_node::replication;
 use sojourn_node::session::{Origin, Partition, ReplicaId, VersionVector};
 
-use super::id::id_to_hash;
-use super::request::{ClientRequest, encode_token, request_for_action};
+use super::id::session_id_to_hash;
+use super::request::{ClientRequest, encode_causal_token, request_for_action};
 use super::{ClientSessions, send_request};
 use crate::core_level::world::World;
 use crate::plan::{Action, Consistency, Durability, NodeId, PlannedOperation, TokenChoice};
@@ -28,7 +28,7 @@ pub(in crate::core_level) fn spawn_clients(world: &mut World) {
         by_client.entry(operation.client).or_default().push((operation_index, *operation));
     }
     let started_us = world.now_us();
-    world.sessions.busy_clients = by_client.len();
+    world.client_sessions.busy_client_count = by_client.len();
     for (_, operations) in by_client {
         let weak_world = world.weak_handle();
         tokio::spawn(async move {
@@ -39,14 +39,14 @@ pub(in crate::core_level) fn spawn_clients(world: &mut World) {
                 run_operation(&weak_world, operation_index, operation).await;
             }
             if let Some(sim) = weak_world.upgrade() {
-                sim.lock().sessions.busy_clients -= 1;
+                sim.lock().client_sessions.busy_client_count -= 1;
             }
         });
     }
 }
 
 async fn sleep_until_us(weak_world: &WeakWorld, at_us: u64) -> Option<()> {
-    let at = weak_world.upgrade()?.lock().time.instant_at(at_us);
+    let at = weak_world.upgrade()?.lock().true_time.instant_at(at_us);
     tokio::time::sleep_until(at).await;
     Some(())
 }
@@ -74,18 +74,18 @@ async fn send_operation(
         let sim = weak_world.upgrade()?;
         let mut world = sim.lock();
         let (presented_id, request) = world.build_request(operation_index, &operation)?;
-        world.record(RunEvent::RequestSent { operation: operation_index, is_retry, presented_id });
+        world.record_event(RunEvent::RequestSent { operation: operation_index, is_retry, presented_id });
         (world.plan.shape.region_of_client(operation.client), presented_id, request)
     };
     let timeout = Duration::from_millis(operation.timeout_ms);
     let (node, result, token) = send_request(weak_world, region, only_node, request, timeout).await;
     let sim = weak_world.upgrade()?;
     let mut world = sim.lock();
-    world.sessions.apply_result(operation_index, &operation, presented_id, &result);
+    world.client_sessions.update_from_request_result(operation_index, &operation, presented_id, &result);
     if let Some(token) = token.filter(|_| operation.action.targets_session()) {
-        world.sessions.merge_token(operation.client, operation.session, &token);
+        world.client_sessions.merge_causal_token(operation.client, operation.session, &token);
     }
-    world.record(RunEvent::RequestCompleted { operation: operation_index, is_retry, result });
+    world.record_event(RunEvent::RequestCompleted { operation: operation_index, is_retry, result });
     Some((node,))
 }
 
@@ -95,9 +95,10 @@ impl World {
     /// A session ID may be created a second time only while the first session cannot have expired. Otherwise
     /// the same ID would name a new session, and the invariant checks would mix up the histories of the two
     /// sessions.
-    fn may_create(&mut self, operation: &PlannedOperation) -> bool {
+    fn may_send_create_request(&mut self, operation: &PlannedOperation) -> bool {
         let now_us = self.now_us();
-        let first_us = *self.sessions.first_create_us.entry(operation.session).or_insert(now_us);
+        let first_us =
+            *self.client_sessions.first_create_sent_at_us.entry(operation.session).or_insert(now_us);
         let window_ms = self.plan.shape.absolute_timeout_ms / 2;
         let window_end_us = first_us + window_ms * 1_000;
         now_us == first_us || now_us + operation.timeout_ms * 1_000 < window_end_us
@@ -112,28 +113,30 @@ impl World {
     ) -> Option<(IdVersion, ClientRequest)> {
         let session = operation.session;
         let should_send = match operation.action {
-            Action::Create => self.may_create(operation),
-            _ => self.sessions.created.contains(&session),
+            Action::Create => self.may_send_create_request(operation),
+            _ => self.client_sessions.created_sessions.contains(&session),
         };
         if !should_send {
             return None;
         }
         let token = match operation.token {
             TokenChoice::None => None,
-            TokenChoice::Own => self.sessions.client_tokens.get(&(operation.client, session)).cloned(),
-            TokenChoice::Newest => self.sessions.newest_tokens.get(&session).cloned(),
-            TokenChoice::Forged => Some(forged_token(operation_index)),
+            TokenChoice::Own => {
+                self.client_sessions.causal_tokens_by_client.get(&(operation.client, session)).cloned()
+            }
+            TokenChoice::Newest => self.client_sessions.merged_causal_tokens.get(&session).cloned(),
+            TokenChoice::Forged => Some(forged_causal_token(operation_index)),
         };
         let targets_session = operation.action.targets_session();
         // Principals and policies are in the global partition, where the session's token does not apply.
         let token = token.filter(|_| targets_session).unwrap_or_default();
-        let session_partition = self.sessions.partition(session);
+        let session_partition = self.client_sessions.partition_of_session(session);
         let partition = if targets_session {
             session_partition
         } else {
             Partition::global(self.plan.shape.partition_count)
         };
-        let presented_id = self.sessions.presented_id(operation_index, operation);
+        let presented_id = self.client_sessions.select_presented_id(operation_index, operation);
         let is_repeated = operation.repeated && operation.action.is_write();
         let options = WriteOptions {
             consistency: Some(consistency_level(operation)),
@@ -146,10 +149,14 @@ impl World {
             } else {
                 bytes::Bytes::new()
             },
-            causal_token: encode_token(partition, &token),
+            causal_token: encode_causal_token(partition, &token),
         };
         let request = ClientRequest {
-            target: Target { key: ClientSessions::key(session), partition, shown: id_to_hash(presented_id) },
+            target_session: SessionTarget {
+                key: ClientSessions::session_key(session),
+                partition,
+                shown: session_id_to_hash(presented_id),
+            },
             kind: request_for_action(operation.action, operation_index, &self.plan.shape, options),
             revoked_session: Some(session).filter(|_| operation.action == Action::Revoke),
         };
@@ -159,27 +166,30 @@ impl World {
 
 impl ClientSessions {
     /// Returns which of the session's IDs an operation sends. A retry sends the same ID as the first attempt.
-    fn presented_id(&mut self, operation_index: usize, operation: &PlannedOperation) -> IdVersion {
-        if !operation.action.presents_id() {
+    fn select_presented_id(&mut self, operation_index: usize, operation: &PlannedOperation) -> IdVersion {
+        if !operation.action.presents_session_id() {
             return IdVersion::Original;
         }
-        let ids = self.ids.entry(operation.session).or_default();
-        *self.presented_ids.entry(operation_index).or_insert_with(|| ids.select(operation.shows))
+        let ids = self.known_ids_by_session.entry(operation.session).or_default();
+        *self
+            .presented_ids_by_operation
+            .entry(operation_index)
+            .or_insert_with(|| ids.select_id(operation.shows))
     }
 
     /// Updates which sessions exist and which of their IDs are valid, based on an operation's result.
-    fn apply_result(
+    fn update_from_request_result(
         &mut self,
         operation_index: usize,
         operation: &PlannedOperation,
         presented_id: IdVersion,
         result: &RequestResult,
     ) {
-        let ids = self.ids.entry(operation.session).or_default();
+        let ids = self.known_ids_by_session.entry(operation.session).or_default();
         match (result, operation.action) {
             (RequestResult::Acknowledged { .. } | RequestResult::PartialSuccess { .. }, Action::Create) => {
                 ids.record_issued(IdVersion::Original);
-                self.created.insert(operation.session);
+                self.created_sessions.insert(operation.session);
             }
             (
                 RequestResult::Acknowledged { .. } | RequestResult::PartialSuccess { .. },
@@ -188,8 +198,8 @@ impl ClientSessions {
                 ids.record_issued(IdVersion::FromRotation(operation_index));
             }
             (
-                RequestResult::Rejected(Rejection::Rotated)
-                | RequestResult::Read { observed: ObservedState::Rotated, .. },
+                RequestResult::Rejected(Rejection::IdRotated)
+                | RequestResult::Read { observed: ObservedState::IdRotated, .. },
                 _,
             ) => {
                 ids.record_rejected(presented_id);
@@ -210,7 +220,7 @@ fn consistency_level(operation: &PlannedOperation) -> replication::Consistency {
 
 /// Returns a forged causal token, which refers to writes that never happened. The token names an existing
 /// replica if `operation_index` is even, and a nonexistent replica otherwise.
-fn forged_token(operation_index: usize) -> VersionVector {
+fn forged_causal_token(operation_index: usize) -> VersionVector {
     let replica = if operation_index.is_multiple_of(2) { ReplicaId(1) } else { ReplicaId(60_000) };
     crdts::Dot::new(Origin { replica, incarnation: u32::MAX }, 1 << 40).into()
 }

@@ -6,15 +6,15 @@ use sojourn_node::session::SecretHash;
 use crate::record::IdVersion;
 
 /// Returns the hash that represents a session ID in a record.
-pub(in crate::core_level) fn id_to_hash(id: IdVersion) -> SecretHash {
+pub(in crate::core_level) fn session_id_to_hash(id: IdVersion) -> SecretHash {
     match id {
-        IdVersion::Original => SecretHash::FIRST,
+        IdVersion::Original => SecretHash::ORIGINAL_ID,
         IdVersion::FromRotation(operation) => SecretHash((operation as u128 + 1).to_be_bytes()),
     }
 }
 
 /// Returns the session ID that a hash represents. This is the inverse of `session_id_to_hash`.
-pub(super) fn hash_to_id(secret: SecretHash) -> IdVersion {
+pub(super) fn hash_to_session_id(secret: SecretHash) -> IdVersion {
     match u128::from_be_bytes(secret.0).checked_sub(1) {
         None => IdVersion::Original,
         Some(operation) => IdVersion::FromRotation(usize::try_from(operation).unwrap_or(usize::MAX)),

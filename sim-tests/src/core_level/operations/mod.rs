@@ -11,12 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crdts::CvRDT;
 use sojourn_node::session::{Key, Partition, VersionVector};
 
-use crate::known_ids::KnownIds;
+use crate::known_ids::KnownSessionIds;
 use crate::plan::{Plan, SessionId};
 use crate::record::IdVersion;
 
 pub(super) use client::spawn_clients;
-pub(super) use request::{ClientRequest, RequestKind, create_request, encode_token};
+pub(super) use request::{ClientRequest, RequestKind, build_create_request, encode_causal_token};
 pub(super) use routing::send_request;
 pub(super) use serve::observed_state;
 
@@ -24,52 +24,52 @@ pub(super) use serve::observed_state;
 pub(super) const NAMESPACE: &str = "web";
 
 /// The secret key with which the simulated cluster hashes session IDs into session keys.
-pub(super) const ID_KEY: [u8; 32] = [9; 32];
+pub(super) const SESSION_ID_HASH_KEY: [u8; 32] = [9; 32];
 
 /// What the simulated clients know about the sessions, such as their IDs and causal tokens.
 pub(super) struct ClientSessions {
     partition_count: u32,
-    created: BTreeSet<SessionId>,
+    created_sessions: BTreeSet<SessionId>,
     /// When the first create request for each session was sent, in microseconds.
-    first_create_us: BTreeMap<SessionId, u64>,
+    first_create_sent_at_us: BTreeMap<SessionId, u64>,
     /// The causal token that each client has for each session.
-    client_tokens: BTreeMap<(u16, SessionId), VersionVector>,
+    causal_tokens_by_client: BTreeMap<(u16, SessionId), VersionVector>,
     /// For each session, a causal token that covers every write that any client has seen.
-    newest_tokens: BTreeMap<SessionId, VersionVector>,
-    ids: BTreeMap<SessionId, KnownIds>,
+    merged_causal_tokens: BTreeMap<SessionId, VersionVector>,
+    known_ids_by_session: BTreeMap<SessionId, KnownSessionIds>,
     /// The session ID that each operation sent, by operation index. A retry must send the same ID.
-    presented_ids: BTreeMap<usize, IdVersion>,
+    presented_ids_by_operation: BTreeMap<usize, IdVersion>,
     /// The number of sessions created as background load, outside the plan.
     pub(super) background_session_count: u32,
     /// The number of clients that have not finished their operations.
-    pub(super) busy_clients: usize,
+    pub(super) busy_client_count: usize,
 }
 
 impl ClientSessions {
     pub(super) fn new(plan: &Plan) -> Self {
         Self {
             partition_count: plan.shape.partition_count,
-            created: BTreeSet::new(),
-            first_create_us: BTreeMap::new(),
-            client_tokens: BTreeMap::new(),
-            newest_tokens: BTreeMap::new(),
-            ids: BTreeMap::new(),
-            presented_ids: BTreeMap::new(),
+            created_sessions: BTreeSet::new(),
+            first_create_sent_at_us: BTreeMap::new(),
+            causal_tokens_by_client: BTreeMap::new(),
+            merged_causal_tokens: BTreeMap::new(),
+            known_ids_by_session: BTreeMap::new(),
+            presented_ids_by_operation: BTreeMap::new(),
             background_session_count: 0,
-            busy_clients: 0,
+            busy_client_count: 0,
         }
     }
 
-    pub(super) fn key(session: SessionId) -> Key {
-        Key::derive(&ID_KEY, NAMESPACE, &format!("session {}", session.0))
+    pub(super) fn session_key(session: SessionId) -> Key {
+        Key::derive(&SESSION_ID_HASH_KEY, NAMESPACE, &format!("session {}", session.0))
     }
 
-    pub(super) fn partition(&self, session: SessionId) -> Partition {
-        Self::key(session).partition(self.partition_count)
+    pub(super) fn partition_of_session(&self, session: SessionId) -> Partition {
+        Self::session_key(session).partition(self.partition_count)
     }
 
-    fn merge_token(&mut self, client: u16, session: SessionId, token: &VersionVector) {
-        self.client_tokens.entry((client, session)).or_default().merge(token.clone());
-        self.newest_tokens.entry(session).or_default().merge(token.clone());
+    fn merge_causal_token(&mut self, client: u16, session: SessionId, token: &VersionVector) {
+        self.causal_tokens_by_client.entry((client, session)).or_default().merge(token.clone());
+        self.merged_causal_tokens.entry(session).or_default().merge(token.clone());
     }
 }

@@ -2,20 +2,20 @@
 
 use bytes::Bytes;
 use sojourn_node::coordinator::{
-    CausalToken, CreateSession, Operation, ReadOptions, RevokeSession, RotateSession, SessionChanges, Target,
-    TouchSession, UpdateSession, WriteOptions,
+    CausalToken, CreateSession, ReadOptions, RevokeSession, RotateSession, SessionChanges, SessionOperation,
+    SessionTarget, TouchSession, UpdateSession, WriteOptions,
 };
 use sojourn_node::engine::{Changes, SetChange, Update};
 use sojourn_node::session::{AuthBlock, Partition, Value, ValueKind, VersionVector};
 
-use super::id::id_to_hash;
-use crate::plan::{Action, ClusterShape, INITIAL_ATTRIBUTE, SessionId, value_written_by};
+use super::id::session_id_to_hash;
+use crate::plan::{Action, ClusterShape, INITIAL_ATTRIBUTE, SessionId, value_written_by_operation};
 use crate::record::IdVersion;
 
 /// A client request, as a node receives it.
 #[derive(Clone)]
 pub(in crate::core_level) struct ClientRequest {
-    pub(in crate::core_level) target: Target,
+    pub(in crate::core_level) target_session: SessionTarget,
     pub(in crate::core_level) kind: RequestKind,
     /// The session that this request revokes, or `None` for other requests. The simulator then tracks which
     /// regions apply the revocation.
@@ -26,29 +26,29 @@ pub(in crate::core_level) struct ClientRequest {
 #[derive(Clone)]
 #[allow(clippy::large_enum_variant, reason = "nearly every call is the large variant")]
 pub(in crate::core_level) enum RequestKind {
-    Session(Operation),
-    LogOutEverywhere { principal: String, options: WriteOptions },
-    EndNamespace(WriteOptions),
+    SessionOperation(SessionOperation),
+    GlobalLogout { principal: String, options: WriteOptions },
+    NamespaceLogout(WriteOptions),
 }
 
 impl ClientRequest {
     pub(super) fn is_write(&self) -> bool {
-        !matches!(self.kind, RequestKind::Session(Operation::Read(_)))
+        !matches!(self.kind, RequestKind::SessionOperation(SessionOperation::Read(_)))
     }
 }
 
 /// Encodes a version vector as a causal token. An empty vector yields an empty token.
-pub(in crate::core_level) fn encode_token(partition: Partition, vector: &VersionVector) -> Bytes {
+pub(in crate::core_level) fn encode_causal_token(partition: Partition, vector: &VersionVector) -> Bytes {
     if vector.dots.is_empty() { Bytes::new() } else { CausalToken::encode(partition, vector) }
 }
 
 /// Builds a request that creates a session with idle and absolute timeouts of `ttl_ms`.
-pub(in crate::core_level) fn create_request(
+pub(in crate::core_level) fn build_create_request(
     changes: Changes,
     ttl_ms: u64,
     options: WriteOptions,
 ) -> RequestKind {
-    RequestKind::Session(Operation::Create(CreateSession {
+    RequestKind::SessionOperation(SessionOperation::Create(CreateSession {
         idle_timeout_ms: ttl_ms,
         absolute_timeout_ms: ttl_ms,
         changes: to_session_changes(changes),
@@ -66,50 +66,54 @@ pub(super) fn request_for_action(
     options: WriteOptions,
 ) -> RequestKind {
     let update = |changes| {
-        Operation::Update(UpdateSession::new(Update { changes, ..Update::default() }, options.clone()))
+        SessionOperation::Update(UpdateSession::new(Update { changes, ..Update::default() }, options.clone()))
     };
-    RequestKind::Session(match action {
-        Action::Create => Operation::Create(CreateSession {
+    RequestKind::SessionOperation(match action {
+        Action::Create => SessionOperation::Create(CreateSession {
             idle_timeout_ms: shape.idle_timeout_ms,
             absolute_timeout_ms: shape.absolute_timeout_ms,
-            changes: to_session_changes(set_attribute(INITIAL_ATTRIBUTE.into(), operation)),
+            changes: to_session_changes(changes_to_set_attribute(INITIAL_ATTRIBUTE.into(), operation)),
             options,
             ..CreateSession::default()
         }),
-        Action::Set { field } => update(set_attribute(attribute_name(field), operation)),
+        Action::Set { field } => update(changes_to_set_attribute(attribute_name(field), operation)),
         Action::Remove { field } => {
             update(Changes { remove_attributes: vec![attribute_name(field)], ..Changes::default() })
         }
         Action::Add { amount } => {
             update(Changes { add_counters: vec![("n".into(), amount.into())], ..Changes::default() })
         }
-        Action::AddMember { member } => update(change_members(vec![member_name(member)], Vec::new())),
-        Action::RemoveMember { member } => update(change_members(Vec::new(), vec![member_name(member)])),
+        Action::AddMember { member } => {
+            update(changes_to_set_members(vec![set_member_name(member)], Vec::new()))
+        }
+        Action::RemoveMember { member } => {
+            update(changes_to_set_members(Vec::new(), vec![set_member_name(member)]))
+        }
         Action::Login { principal } => {
             let auth =
                 AuthBlock { principal: principal_name(principal).into(), level: 1, ..AuthBlock::default() };
             update(Changes { set_auth: Some(auth), ..Changes::default() })
         }
-        Action::Touch => Operation::Touch(TouchSession { options, ..TouchSession::default() }),
-        Action::Rotate { grace_ms } => Operation::Rotate(RotateSession {
-            new_id: id_to_hash(IdVersion::FromRotation(operation)),
+        Action::Touch => SessionOperation::Touch(TouchSession { options, ..TouchSession::default() }),
+        Action::Rotate { grace_ms } => SessionOperation::Rotate(RotateSession {
+            new_id: session_id_to_hash(IdVersion::FromRotation(operation)),
             grace_ms: Some(grace_ms.into()),
             changes: SessionChanges::default(),
             touch: false,
             return_session: false,
-            revoke_if_replaced: false,
+            revoke_if_id_replaced: false,
             options,
         }),
-        Action::Revoke => Operation::Revoke(RevokeSession {
-            reason: value_written_by(operation),
+        Action::Revoke => SessionOperation::Revoke(RevokeSession {
+            reason: value_written_by_operation(operation),
             options,
             ..RevokeSession::default()
         }),
         Action::LogOutEverywhere { principal } => {
-            return RequestKind::LogOutEverywhere { principal: principal_name(principal), options };
+            return RequestKind::GlobalLogout { principal: principal_name(principal), options };
         }
-        Action::EndNamespace => return RequestKind::EndNamespace(options),
-        Action::Read => Operation::Read(ReadOptions {
+        Action::EndNamespace => return RequestKind::NamespaceLogout(options),
+        Action::Read => SessionOperation::Read(ReadOptions {
             consistency: options.consistency,
             causal_token: options.causal_token,
             ..ReadOptions::default()
@@ -125,8 +129,8 @@ fn to_session_changes(changes: Changes) -> SessionChanges {
     SessionChanges { changes, device: String::new() }
 }
 
-fn set_attribute(name: std::sync::Arc<str>, operation: usize) -> Changes {
-    let value = Value { kind: ValueKind::Text, bytes: value_written_by(operation).into() };
+fn changes_to_set_attribute(name: std::sync::Arc<str>, operation: usize) -> Changes {
+    let value = Value { kind: ValueKind::Text, bytes: value_written_by_operation(operation).into() };
     Changes { set_attributes: vec![(name, value)], ..Changes::default() }
 }
 
@@ -134,10 +138,10 @@ fn attribute_name(field: u8) -> std::sync::Arc<str> {
     format!("a{field}").into()
 }
 
-fn member_name(member: u8) -> Bytes {
+fn set_member_name(member: u8) -> Bytes {
     format!("m{member}").into()
 }
 
-fn change_members(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
+fn changes_to_set_members(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
     Changes { change_sets: vec![SetChange { name: "s".into(), add, remove }], ..Changes::default() }
 }

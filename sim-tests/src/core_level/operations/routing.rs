@@ -33,13 +33,16 @@ pub(in crate::core_level) async fn send_request(
     timeout: Duration,
 ) -> (Option<NodeId>, RequestResult, Option<VersionVector>) {
     // A write that times out may still have been applied, whereas a read has no effect.
-    let timeout_result =
-        if request.is_write() { RequestResult::Unknown } else { rejected(Rejection::Unavailable) };
+    let timeout_result = if request.is_write() {
+        RequestResult::OutcomeUnknown
+    } else {
+        rejected_result(Rejection::Unavailable)
+    };
     let mut last_node = None;
     let attempts = async {
         let nodes = match only_node {
             Some(node) => vec![node],
-            None => candidate_nodes(weak_world, region, request.target.partition),
+            None => candidate_nodes(weak_world, region, request.target_session.partition),
         };
         for node in nodes {
             last_node = Some(node);
@@ -50,15 +53,15 @@ pub(in crate::core_level) async fn send_request(
             }
         }
         last_node = None;
-        NodeResponse { result: rejected(Rejection::Unavailable), token: None }
+        NodeResponse { result: rejected_result(Rejection::Unavailable), causal_token: None }
     };
     match tokio::time::timeout(timeout, attempts).await {
-        Ok(response) => (last_node, response.result, response.token),
+        Ok(response) => (last_node, response.result, response.causal_token),
         Err(_) => (last_node, timeout_result, None),
     }
 }
 
-fn rejected(rejection: Rejection) -> RequestResult {
+fn rejected_result(rejection: Rejection) -> RequestResult {
     RequestResult::Rejected(rejection)
 }
 
@@ -73,7 +76,7 @@ fn candidate_nodes(weak_world: &Weak<Mutex<World>>, region: usize, partition: Pa
     let mut remote_nodes = Vec::new();
     for replica in layout::serving_replicas(&membership, partition) {
         let Some(node) = world.raft.node_of_replica(replica) else { continue };
-        let is_local = world.machine(node).is_some_and(|machine| machine.region == region);
+        let is_local = world.machine_mut(node).is_some_and(|machine| machine.region_index == region);
         if is_local { local_nodes.push(node) } else { remote_nodes.push(node) }
     }
     if !local_nodes.is_empty() {
@@ -96,7 +99,8 @@ async fn send_to_node(
     {
         let Some(sim) = weak_world.upgrade() else { return AttemptResult::NotAccepted };
         let mut world = sim.lock();
-        let Some(running) = world.machine(node).and_then(|machine| machine.running.as_ref()) else {
+        let Some(running) = world.machine_mut(node).and_then(|machine| machine.running_process.as_ref())
+        else {
             return AttemptResult::NotAccepted;
         };
         let context = running.context.clone();
@@ -106,7 +110,7 @@ async fn send_to_node(
             async move { drop(send.send(handle_request(&weak_world, &callee, request, timeout).await)) };
         context.env.spawn.spawn("call", Box::pin(task));
     }
-    let unknown = NodeResponse { result: RequestResult::Unknown, token: None };
+    let unknown = NodeResponse { result: RequestResult::OutcomeUnknown, causal_token: None };
     let response = match receive.await {
         Ok(Some(response)) => response,
         Ok(None) => return AttemptResult::NotAccepted,

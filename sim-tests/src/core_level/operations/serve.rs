@@ -9,14 +9,14 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_node::coordinator::{
-    self, AttemptError, CausalToken, Coordinator, LiveSession, Outcome, PartitionLocation, PrincipalName,
-    ReadResult, ReceiptWait,
+    self, AttemptError, CausalToken, Coordinator, LiveSession, OperationOutcome, PartitionLocation,
+    PrincipalName, ReadResult, ReceiptWait,
 };
 use sojourn_node::session::{DecodeLimits, Liveness, SessionView, VersionVector};
 use sojourn_node::status::{Failure, Reason};
 
 use super::NAMESPACE;
-use super::id::hash_to_id;
+use super::id::hash_to_session_id;
 use super::request::{ClientRequest, RequestKind};
 use crate::core_level::node::NodeContext;
 use crate::core_level::world::World;
@@ -29,7 +29,7 @@ type WeakWorld = Weak<Mutex<World>>;
 #[derive(Clone, Debug)]
 pub(super) struct NodeResponse {
     pub(super) result: RequestResult,
-    pub(super) token: Option<VersionVector>,
+    pub(super) causal_token: Option<VersionVector>,
 }
 
 /// The outcome of a successful request. Each variant contains the encoded causal token.
@@ -50,9 +50,9 @@ pub(super) async fn handle_request(
 ) -> Option<NodeResponse> {
     let coordinator = weak_world.upgrade()?.lock().running_node(node.process_id())?.coordinator.clone();
     if coordinator.check_ready().is_err()
-        || !node.engine.is_current()
-        || !node.membership().serves_traffic(node.origin.replica)
-        || coordinator.locate_partition(request.target.partition) != PartitionLocation::Here
+        || !node.engine.is_caught_up()
+        || !node.membership().serves_traffic(node.write_origin.replica)
+        || coordinator.locate_partition(request.target_session.partition) != PartitionLocation::Here
     {
         return None;
     }
@@ -61,23 +61,23 @@ pub(super) async fn handle_request(
     let execution = execute_request(&coordinator, request, Some(timeout));
     let (result, token) = match execution.await {
         Ok(RequestSuccess::Read(observed, token)) => {
-            (RequestResult::Read { node: node.node, observed }, token)
+            (RequestResult::Read { node: node.node_id, observed }, token)
         }
-        Ok(RequestSuccess::Written(token)) => (RequestResult::Acknowledged { node: node.node }, token),
+        Ok(RequestSuccess::Written(token)) => (RequestResult::Acknowledged { node: node.node_id }, token),
         Ok(RequestSuccess::Revoked(token, receipt)) => {
-            if let (Some(session), Some(revocation)) = (revokes, decode_token(&receipt)) {
-                weak_world.upgrade()?.lock().track_receipt(node.process_id(), session, revocation);
+            if let (Some(session), Some(revocation)) = (revokes, decode_causal_token(&receipt)) {
+                weak_world.upgrade()?.lock().start_polling_receipt(node.process_id(), session, revocation);
             }
-            (RequestResult::Acknowledged { node: node.node }, token)
+            (RequestResult::Acknowledged { node: node.node_id }, token)
         }
         Err(failure) => {
             // A failure can include a causal token, for example after a partial success.
             let token =
                 failure.metadata_value("causal_token").and_then(|token| URL_SAFE_NO_PAD.decode(token).ok());
-            (failure_to_result(&failure, is_write, node.node), token.unwrap_or_default().into())
+            (failure_to_result(&failure, is_write, node.node_id), token.unwrap_or_default().into())
         }
     };
-    Some(NodeResponse { result, token: decode_token(&token) })
+    Some(NodeResponse { result, causal_token: decode_causal_token(&token) })
 }
 
 async fn execute_request(
@@ -87,23 +87,23 @@ async fn execute_request(
 ) -> Result<RequestSuccess, Failure> {
     let wait = ReceiptWait::default();
     let receipt = match request.kind {
-        RequestKind::Session(operation) => {
+        RequestKind::SessionOperation(operation) => {
             let call = coordinator::RequestContext {
                 namespace: NAMESPACE,
-                target: request.target,
+                target: request.target_session,
                 operation: &operation,
             };
-            return run_session_operation(coordinator, call, timeout).await.map(to_success);
+            return run_session_operation(coordinator, call, timeout).await.map(outcome_to_request_success);
         }
-        RequestKind::LogOutEverywhere { principal, options } => {
+        RequestKind::GlobalLogout { principal, options } => {
             let principal_name = PrincipalName { namespace: NAMESPACE, principal: &principal };
             let end =
                 |deadline| coordinator.revoke_all_sessions(principal_name, None, options, wait, deadline);
-            coordinator.run_admitted(timeout, end).await?
+            coordinator.run_with_in_flight_slot(timeout, end).await?
         }
-        RequestKind::EndNamespace(options) => {
+        RequestKind::NamespaceLogout(options) => {
             let end = |deadline| coordinator.revoke_namespace(NAMESPACE, options, wait, deadline);
-            coordinator.run_admitted(timeout, end).await?
+            coordinator.run_with_in_flight_slot(timeout, end).await?
         }
     };
     Ok(RequestSuccess::Written(receipt.token))
@@ -113,33 +113,39 @@ async fn execute_request(
 /// asynchronously if the operation must wait.
 async fn run_session_operation(
     coordinator: &Coordinator,
-    call: coordinator::RequestContext<'_>,
+    request_context: coordinator::RequestContext<'_>,
     timeout: Option<Duration>,
-) -> Result<Outcome, Failure> {
-    let wait = match coordinator.attempt(call, ReadResult::from_record) {
+) -> Result<OperationOutcome, Failure> {
+    let wait = match coordinator.attempt_request(request_context, ReadResult::from_record) {
         Ok(outcome) => return Ok(outcome),
         Err(AttemptError::Failed(failure)) => return Err(failure),
-        Err(AttemptError::Wait(wait)) => wait,
+        Err(AttemptError::MustWait(wait)) => wait,
     };
-    coordinator.run_admitted(timeout, |deadline| coordinator.resume(call, wait, deadline)).await
+    coordinator
+        .run_with_in_flight_slot(timeout, |deadline| {
+            coordinator.resume_request(request_context, wait, deadline)
+        })
+        .await
 }
 
-fn to_success(outcome: Outcome) -> RequestSuccess {
+fn outcome_to_request_success(outcome: OperationOutcome) -> RequestSuccess {
     match outcome {
-        Outcome::Read(read) => {
+        OperationOutcome::Read(read) => {
             RequestSuccess::Read(ObservedState::Live(observed_content(read.session)), read.causal_token)
         }
-        Outcome::Created(written)
-        | Outcome::Updated(written)
-        | Outcome::Touched(written)
-        | Outcome::Rotated(written) => RequestSuccess::Written(written.causal_token),
-        Outcome::Revoked(revoked) => RequestSuccess::Revoked(revoked.causal_token, revoked.receipt.token),
-        Outcome::Receipt(receipt) => RequestSuccess::Written(receipt.token),
+        OperationOutcome::Created(written)
+        | OperationOutcome::Updated(written)
+        | OperationOutcome::Touched(written)
+        | OperationOutcome::Rotated(written) => RequestSuccess::Written(written.causal_token),
+        OperationOutcome::Revoked(revoked) => {
+            RequestSuccess::Revoked(revoked.causal_token, revoked.receipt.token)
+        }
+        OperationOutcome::Receipt(receipt) => RequestSuccess::Written(receipt.token),
     }
 }
 
 /// Decodes a causal token to its version vector.
-fn decode_token(token: &[u8]) -> Option<VersionVector> {
+fn decode_causal_token(token: &[u8]) -> Option<VersionVector> {
     CausalToken::decode(token).ok().map(|token| token.vector)
 }
 
@@ -155,20 +161,20 @@ fn failure_to_result(failure: &Failure, is_write: bool, node: NodeId) -> Request
             return RequestResult::Read { node, observed: ObservedState::Revoked };
         }
         Reason::SessionRotated if !is_write => {
-            return RequestResult::Read { node, observed: ObservedState::Rotated };
+            return RequestResult::Read { node, observed: ObservedState::IdRotated };
         }
         // The write may have been applied despite the error.
         Reason::TimedOut | Reason::StoreFailed | Reason::Internal if is_write => {
-            return RequestResult::Unknown;
+            return RequestResult::OutcomeUnknown;
         }
         Reason::SessionNotFound => Rejection::NotFound,
         Reason::SessionRevoked => Rejection::Revoked,
-        Reason::SessionRotated => Rejection::Rotated,
-        Reason::SessionAlreadyRotated => Rejection::AlreadyRotated,
+        Reason::SessionRotated => Rejection::IdRotated,
+        Reason::SessionAlreadyRotated => Rejection::IdAlreadyRotated,
         Reason::SessionExists => Rejection::AlreadyExists,
-        Reason::NotYet => Rejection::NotYet,
+        Reason::NotYet => Rejection::CausalTokenNotReached,
         Reason::InvalidField | Reason::LimitExceeded | Reason::NotAsExpected | Reason::TooManySessions => {
-            Rejection::Invalid
+            Rejection::InvalidRequest
         }
         _ => Rejection::Unavailable,
     };
@@ -177,13 +183,16 @@ fn failure_to_result(failure: &Failure, is_write: bool, node: NodeId) -> Request
 
 /// Returns the session state that a reader would see in the encoded record `state` at `now_ms`.
 pub(in crate::core_level) fn observed_state(state: &Bytes, now_ms: u64) -> ObservedState {
-    let Ok(view) = SessionView::open(state, &DecodeLimits::default()) else { return ObservedState::Partial };
+    let Ok(view) = SessionView::open(state, &DecodeLimits::default()) else {
+        return ObservedState::IncompleteRecord;
+    };
     match view.liveness(now_ms) {
-        Liveness::Partial => ObservedState::Partial,
+        Liveness::Partial => ObservedState::IncompleteRecord,
         Liveness::Expired => ObservedState::Absent,
         Liveness::Revoked => ObservedState::Revoked,
-        Liveness::Live => LiveSession::read(view)
-            .map_or(ObservedState::Partial, |session| ObservedState::Live(observed_content(session))),
+        Liveness::Live => LiveSession::read(view).map_or(ObservedState::IncompleteRecord, |session| {
+            ObservedState::Live(observed_content(session))
+        }),
     }
 }
 
@@ -195,9 +204,9 @@ fn observed_content(session: LiveSession) -> ObservedContent {
     ObservedContent {
         attributes: attributes.collect(),
         counter,
-        members: members.map(text).collect(),
+        set_members: members.map(text).collect(),
         principal: session.auth.as_ref().map(|auth| auth.principal.to_string()),
-        id: session.id.map(hash_to_id),
+        current_id: session.id.map(hash_to_session_id),
         absolute_deadline_ms: session.absolute_deadline_ms,
         expires_at_ms: session.expires_at_ms,
     }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::requests::CompletedRequest;
-use crate::drill::is_probe_client;
+use crate::drill::is_logout_probe_client;
 use crate::plan::Plan;
-use crate::prose::{ClusterNames, pluralize as counted};
+use crate::prose::{ClusterNames, format_count as counted};
 use crate::record::{Rejection, RequestResult};
 
 /// The number of requests with each kind of result, and the highest latency of a served request.
@@ -13,58 +13,66 @@ use crate::record::{Rejection, RequestResult};
 pub struct RequestStats {
     /// The number of requests that got a definitive response: a success, or a rejection because of the
     /// session's state, such as not found, revoked or rotated.
-    pub served: u64,
+    pub served_count: u64,
     /// The number of requests that the cluster could not serve, and that are known to have changed nothing.
-    pub rejected: u64,
+    pub rejected_count: u64,
     /// The number of requests whose result is unknown to the client, or that were applied but not confirmed
     /// by enough replicas.
-    pub unknown_or_partial: u64,
+    pub unknown_or_partial_result_count: u64,
     /// The highest latency of a served request, in milliseconds.
-    pub latency_ms_max: u64,
+    pub highest_latency_ms: u64,
 }
 
 impl RequestStats {
-    fn record(&mut self, result: &RequestResult, latency_ms: u64) {
+    fn record_result(&mut self, result: &RequestResult, latency_ms: u64) {
         match result {
             RequestResult::Acknowledged { .. }
             | RequestResult::Read { .. }
             | RequestResult::Rejected(
                 Rejection::NotFound
                 | Rejection::Revoked
-                | Rejection::Rotated
-                | Rejection::AlreadyRotated
+                | Rejection::IdRotated
+                | Rejection::IdAlreadyRotated
                 | Rejection::AlreadyExists,
             ) => {
-                self.served += 1;
-                self.latency_ms_max = self.latency_ms_max.max(latency_ms);
+                self.served_count += 1;
+                self.highest_latency_ms = self.highest_latency_ms.max(latency_ms);
             }
-            RequestResult::Rejected(_) => self.rejected += 1,
-            RequestResult::PartialSuccess { .. } | RequestResult::Unknown => self.unknown_or_partial += 1,
+            RequestResult::Rejected(_) => self.rejected_count += 1,
+            RequestResult::PartialSuccess { .. } | RequestResult::OutcomeUnknown => {
+                self.unknown_or_partial_result_count += 1
+            }
         }
     }
 
-    fn total(&self) -> u64 {
-        self.served + self.rejected + self.unknown_or_partial
+    fn total_count(&self) -> u64 {
+        self.served_count + self.rejected_count + self.unknown_or_partial_result_count
     }
 }
 
 /// Adds a run's user requests to the statistics of their regions. Excludes the extra requests that test
 /// whether logged-out sessions are still accepted.
-pub(super) fn count_by_region(
+pub(super) fn count_requests_by_region(
     plan: &Plan,
     requests: &[CompletedRequest<'_>],
     stats_by_region: &mut BTreeMap<usize, (RequestStats, RequestStats)>,
 ) {
-    for request in requests.iter().filter(|request| !is_probe_client(&plan.shape, request.planned.client)) {
+    for request in requests
+        .iter()
+        .filter(|request| !is_logout_probe_client(&plan.shape, request.planned_operation.client))
+    {
         let (healthy, faulty) =
-            stats_by_region.entry(plan.shape.region_of_client(request.planned.client)).or_default();
-        let stats = if request.during_fault { faulty } else { healthy };
-        stats.record(request.result, request.completed_us.saturating_sub(request.sent_us) / 1_000);
+            stats_by_region.entry(plan.shape.region_of_client(request.planned_operation.client)).or_default();
+        let stats = if request.was_sent_during_fault { faulty } else { healthy };
+        stats.record_result(
+            request.result,
+            request.completed_at_us.saturating_sub(request.sent_at_us) / 1_000,
+        );
     }
 }
 
 /// Formats the statistics as two lines per region: one for requests during a fault, and one for the rest.
-pub(super) fn format_table(
+pub(super) fn format_availability_table(
     stats_by_region: &BTreeMap<usize, (RequestStats, RequestStats)>,
     names: &ClusterNames,
 ) -> Vec<String> {
@@ -81,16 +89,16 @@ pub(super) fn format_table(
 }
 
 fn format_stats(stats: &RequestStats) -> String {
-    if stats.total() == 0 {
+    if stats.total_count() == 0 {
         return "no requests".to_owned();
     }
-    let served_percent = stats.served as f64 * 100.0 / stats.total() as f64;
+    let served_percent = stats.served_count as f64 * 100.0 / stats.total_count() as f64;
     format!(
         "{}: {} served ({served_percent:.1}%, slowest {} ms), {} rejected, {} with an unknown or partial result",
-        counted(stats.total(), "request"),
-        stats.served,
-        stats.latency_ms_max,
-        stats.rejected,
-        stats.unknown_or_partial
+        counted(stats.total_count(), "request"),
+        stats.served_count,
+        stats.highest_latency_ms,
+        stats.rejected_count,
+        stats.unknown_or_partial_result_count
     )
 }

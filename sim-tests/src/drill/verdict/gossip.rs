@@ -7,13 +7,17 @@ use crate::record::{Phase, RunEvent};
 /// Describes the average node's gossip bandwidth and number of connected peers. The bandwidth is measured
 /// between each node's last two samples before the workload ends. Returns `None` for a core-level simulation,
 /// which does not count gossip bytes.
-pub(super) fn describe_traffic(timeline: &[(u64, RunEvent)]) -> Option<String> {
+pub(super) fn describe_gossip_traffic(timeline: &[(u64, RunEvent)]) -> Option<String> {
     let mut samples: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (at_us, event) in
         timeline.iter().take_while(|(_, event)| *event != RunEvent::PhaseStarted(Phase::Heal))
     {
         if let RunEvent::NodeSampled { node, sample } = event {
-            samples.entry(node).or_default().push((*at_us, sample.gossip_bytes?, sample.connected_peers));
+            samples.entry(node).or_default().push((
+                *at_us,
+                sample.sent_gossip_bytes?,
+                sample.connected_peer_count,
+            ));
         }
     }
     let final_rate_and_links = |samples: &Vec<(u64, u64, usize)>| {

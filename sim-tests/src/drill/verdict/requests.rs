@@ -7,12 +7,12 @@ use crate::record::{Phase, RequestResult, RunEvent};
 
 /// A planned request, together with its result and timing.
 pub(super) struct CompletedRequest<'a> {
-    pub(super) planned: &'a PlannedOperation,
+    pub(super) planned_operation: &'a PlannedOperation,
     pub(super) result: &'a RequestResult,
-    pub(super) sent_us: u64,
-    pub(super) completed_us: u64,
+    pub(super) sent_at_us: u64,
+    pub(super) completed_at_us: u64,
     /// Whether a fault was active when the request was sent.
-    pub(super) during_fault: bool,
+    pub(super) was_sent_during_fault: bool,
 }
 
 /// Returns a run's completed requests, ordered by completion time. Omits the liveness checks that the
@@ -34,16 +34,17 @@ pub(super) fn completed_requests<'a>(
                 in_flight.insert((*operation, *is_retry), (*at_us, active_faults > 0 && !healed));
             }
             RunEvent::RequestCompleted { operation, is_retry, result } => {
-                let Some((sent_us, during_fault)) = in_flight.remove(&(*operation, *is_retry)) else {
+                let Some((sent_at_us, was_sent_during_fault)) = in_flight.remove(&(*operation, *is_retry))
+                else {
                     continue;
                 };
-                let Some(planned) = plan.operations.get(*operation) else { continue };
+                let Some(planned_operation) = plan.operations.get(*operation) else { continue };
                 requests.push(CompletedRequest {
-                    planned,
+                    planned_operation,
                     result,
-                    sent_us,
-                    completed_us: *at_us,
-                    during_fault,
+                    sent_at_us,
+                    completed_at_us: *at_us,
+                    was_sent_during_fault,
                 });
             }
             _ => {}

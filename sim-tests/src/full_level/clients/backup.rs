@@ -8,36 +8,36 @@ use crate::full_level::blackboard::BackupStep;
 use crate::full_level::content::NAMESPACE;
 
 /// The random seed of the backup client. It differs from the seeds of all other clients.
-const CLIENT_SEED: u64 = 0xbac4 << 40;
+const BACKUP_CLIENT_SEED: u64 = 0xbac4 << 40;
 
 /// The time limit for creating a backup, and separately for restoring it. If other faults cause a timeout,
 /// the run continues with the records that were copied so far.
-const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+const EXPORT_OR_IMPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn run_backup_operator(context: ClientContext) {
-    let region = context.region;
-    let mut step = context.blackboard.backup_step.subscribe();
+    let region = context.region_index;
+    let mut step = context.shared_state.backup_step.subscribe();
     let is_wanted =
         |step: &BackupStep| [BackupStep::Create { region }, BackupStep::Restore { region }].contains(step);
-    let client = context.connect(4, CLIENT_SEED + region as u64).await;
+    let client = context.connect_client(4, BACKUP_CLIENT_SEED + region as u64).await;
     while step.wait_for(is_wanted).await.is_ok() {
         let mut chunks = Vec::new();
-        let mut records = 0;
+        let mut imported_record_count = 0;
         let create_backup = async {
             let mut export = client.export(NAMESPACE).with_tombstones();
             while let Ok(Some(chunk)) = export.next().await {
                 chunks.push(chunk);
             }
         };
-        let _ = tokio::time::timeout(STEP_TIMEOUT, create_backup).await;
+        let _ = tokio::time::timeout(EXPORT_OR_IMPORT_TIMEOUT, create_backup).await;
         let _ = step.wait_for(|step| *step == BackupStep::Restore { region }).await;
         let restore = async {
             for chunk in chunks {
                 let record_count = chunk.records.len();
-                records += client.import(NAMESPACE, chunk).await.map_or(0, |_| record_count);
+                imported_record_count += client.import(NAMESPACE, chunk).await.map_or(0, |_| record_count);
             }
         };
-        let _ = tokio::time::timeout(STEP_TIMEOUT, restore).await;
-        context.blackboard.backup_step.send_replace(BackupStep::Idle { records });
+        let _ = tokio::time::timeout(EXPORT_OR_IMPORT_TIMEOUT, restore).await;
+        context.shared_state.backup_step.send_replace(BackupStep::Idle { imported_record_count });
     }
 }

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
-use super::redis::{RedisConnection, express_key};
-use super::{ClientContext, RETRY_INTERVAL, RunStage};
+use super::redis::{RedisConnection, express_session_key};
+use super::{ClientContext, RETRY_INTERVAL, RunPhase};
 use crate::record::{RedisReply, RunEvent};
 
 /// The maximum time between a logout and the session save that races with it, in milliseconds.
-const RACE_WINDOW_MS: u64 = 120;
+const LOGOUT_RACE_WINDOW_MS: u64 = 120;
 /// The maximum number of keys per `MGET` when checking that logged-out sessions no longer exist.
-const MGET_KEYS_MAX: usize = 500;
+const KEYS_PER_MGET_MAX: usize = 500;
 
 /// Runs the region's simulated web users, whose logouts race with session saves over the Redis protocol. At
 /// the end of the run, checks that no logged-out session exists.
@@ -23,21 +23,21 @@ pub(super) async fn run_browsers(context: ClientContext) {
     for number in 0..context.plan.shape.redis_browsers {
         tokio::spawn(run_browser(context.clone(), number));
     }
-    context.blackboard.wait_for_stage(|stage| *stage >= RunStage::Comparison).await;
-    let deleted_keys = context.blackboard.state.lock().redis_deleted_keys.clone();
-    for keys in deleted_keys.chunks(MGET_KEYS_MAX) {
+    context.shared_state.wait_for_phase(|stage| *stage >= RunPhase::Comparison).await;
+    let deleted_keys = context.shared_state.progress.lock().logged_out_redis_keys.clone();
+    for keys in deleted_keys.chunks(KEYS_PER_MGET_MAX) {
         let Some(index) = find_existing_key(&context, keys).await else { continue };
         let detail = format!("{} returned {} again after it had ended", context.region_name(), keys[index]);
         context.recorder.record(RunEvent::ViolationDetected { invariant: "I28", detail });
         return;
     }
-    context.blackboard.state.lock().redis_regions_checked += 1;
+    context.shared_state.progress.lock().regions_done_with_redis_logout_check += 1;
 }
 
 /// Returns the index of the first of `keys` that exists. Retries until the read succeeds.
 async fn find_existing_key(context: &ClientContext, keys: &[String]) -> Option<usize> {
     loop {
-        if let Some(mut store) = connect_to_region(context, context.region).await
+        if let Some(mut store) = connect_to_region(context, context.region_index).await
             && let Some(RedisReply::Array(values)) = store.execute(&format!("MGET {}", keys.join(" "))).await
             && values.len() == keys.len()
         {
@@ -48,14 +48,14 @@ async fn find_existing_key(context: &ClientContext, keys: &[String]) -> Option<u
 }
 
 async fn run_browser(context: ClientContext, number: u16) {
-    let seed = context.plan.seed ^ (u64::from(number) << 8 | context.region as u64);
+    let seed = context.plan.seed ^ (u64::from(number) << 8 | context.region_index as u64);
     let mut rng = StdRng::seed_from_u64(seed);
-    context.blackboard.wait_for_stage(|stage| *stage > RunStage::Start).await;
+    context.shared_state.wait_for_phase(|stage| *stage > RunPhase::Startup).await;
     for round in 0.. {
-        if context.blackboard.stage() >= RunStage::Heal {
+        if context.shared_state.phase() >= RunPhase::Heal {
             return;
         }
-        let key = express_key(&format!("browser-{}-{number}-round-{round}", context.region));
+        let key = express_session_key(&format!("browser-{}-{number}-round-{round}", context.region_index));
         // If a fault interrupted the round, wait and continue with a new session.
         if race_logout_against_save(&context, &key, &mut rng).await.is_none() {
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -67,15 +67,15 @@ async fn run_browser(context: ClientContext, number: u16) {
 /// creating, reading or saving fails.
 async fn race_logout_against_save(context: &ClientContext, key: &str, rng: &mut StdRng) -> Option<()> {
     let regions = context.plan.shape.regions.len();
-    let remote_region = (context.region + rng.random_range(1..regions)) % regions;
-    let mut local = connect_to_region(context, context.region).await?;
+    let remote_region = (context.region_index + rng.random_range(1..regions)) % regions;
+    let mut local = connect_to_region(context, context.region_index).await?;
     let mut remote = connect_to_region(context, remote_region).await?;
     local.execute(&format!("SET {key} {} EX 600", r#"'{"user":"ada"}'"#)).await?;
     // The save is a stale write only if the other region has loaded the session first.
     if remote.execute(&format!("GET {key}")).await? == RedisReply::Nil {
         return Some(());
     }
-    let mut random_delay = || Duration::from_millis(rng.random_range(0..RACE_WINDOW_MS));
+    let mut random_delay = || Duration::from_millis(rng.random_range(0..LOGOUT_RACE_WINDOW_MS));
     let logout_after = random_delay();
     let save_after = random_delay();
     let logout = async {
@@ -88,13 +88,13 @@ async fn race_logout_against_save(context: &ClientContext, key: &str, rng: &mut 
     };
     let (logout_reply, save_reply) = tokio::join!(logout, save);
     if logout_reply == Some(RedisReply::Integer(1)) {
-        context.blackboard.state.lock().redis_deleted_keys.push(key.to_owned());
+        context.shared_state.progress.lock().logged_out_redis_keys.push(key.to_owned());
     }
     save_reply.map(drop)
 }
 
 /// Opens a Redis connection to the first node of `region`.
 async fn connect_to_region(context: &ClientContext, region: usize) -> Option<RedisConnection> {
-    let node = context.nodes.lock().iter().find(|node| node.region == region).cloned()?;
+    let node = context.nodes.lock().iter().find(|node| node.region_index == region).cloned()?;
     RedisConnection::open(context, &node).await
 }

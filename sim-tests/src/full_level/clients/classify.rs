@@ -11,24 +11,24 @@ use crate::record::Rejection;
 
 /// Whether a failed request took effect, as far as its error shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FailureKind {
+pub(super) enum FailedRequestOutcome {
     /// The replica with this ID applied the write, but too few replicas confirmed it.
     PartialSuccess(u32),
     Rejected(Rejection),
-    Unknown,
+    PossiblyApplied,
 }
 
 /// Classifies a failed read. The result is always `Rejected`, because a read changes nothing.
-pub(super) fn classify_read_error(error: &Error) -> FailureKind {
-    FailureKind::Rejected(match error {
+pub(super) fn classify_read_error(error: &Error) -> FailedRequestOutcome {
+    FailedRequestOutcome::Rejected(match error {
         Error::NotFound => Rejection::NotFound,
         Error::Revoked(_) => Rejection::Revoked,
-        Error::Rotated(_) => Rejection::Rotated,
-        Error::AlreadyRotated(_) => Rejection::AlreadyRotated,
+        Error::Rotated(_) => Rejection::IdRotated,
+        Error::AlreadyRotated(_) => Rejection::IdAlreadyRotated,
         Error::AlreadyExists => Rejection::AlreadyExists,
-        Error::NotYet(_) => Rejection::NotYet,
+        Error::NotYet(_) => Rejection::CausalTokenNotReached,
         Error::InvalidArgument(_) | Error::LimitExceeded(_) | Error::PermissionDenied(_) => {
-            Rejection::Invalid
+            Rejection::InvalidRequest
         }
         _ => Rejection::Unavailable,
     })
@@ -36,13 +36,13 @@ pub(super) fn classify_read_error(error: &Error) -> FailureKind {
 
 /// Classifies a failed write by whether it took effect. `retries` is true if the client library may have made
 /// several attempts.
-pub(super) fn classify_write_error(error: &Error, retries: bool) -> FailureKind {
+pub(super) fn classify_write_error(error: &Error, retries: bool) -> FailedRequestOutcome {
     if let Error::Partial(partial) = error {
         let replica = partial.details.metadata.get("replica_id").and_then(|id| id.parse().ok());
-        return replica.map_or(FailureKind::Unknown, FailureKind::PartialSuccess);
+        return replica.map_or(FailedRequestOutcome::PossiblyApplied, FailedRequestOutcome::PartialSuccess);
     }
     if retries {
-        return FailureKind::Unknown;
+        return FailedRequestOutcome::PossiblyApplied;
     }
     match error {
         Error::NotFound
@@ -58,9 +58,13 @@ pub(super) fn classify_write_error(error: &Error, retries: bool) -> FailureKind 
         // unknown point.
         Error::Unavailable(details) | Error::Overloaded(details) => {
             let unapplied = !details.metadata.contains_key("applied") && !details.reason.is_empty();
-            if unapplied { FailureKind::Rejected(Rejection::Unavailable) } else { FailureKind::Unknown }
+            if unapplied {
+                FailedRequestOutcome::Rejected(Rejection::Unavailable)
+            } else {
+                FailedRequestOutcome::PossiblyApplied
+            }
         }
-        _ => FailureKind::Unknown,
+        _ => FailedRequestOutcome::PossiblyApplied,
     }
 }
 
@@ -78,31 +82,40 @@ mod tests {
     #[test]
     fn write_is_rejected_only_by_explicit_error_without_retries() {
         let not_ready = Error::Unavailable(error_details("NOT_READY", &[]));
-        assert_eq!(classify_write_error(&not_ready, false), FailureKind::Rejected(Rejection::Unavailable));
-        assert_eq!(classify_write_error(&not_ready, true), FailureKind::Unknown);
+        assert_eq!(
+            classify_write_error(&not_ready, false),
+            FailedRequestOutcome::Rejected(Rejection::Unavailable)
+        );
+        assert_eq!(classify_write_error(&not_ready, true), FailedRequestOutcome::PossiblyApplied);
         assert_eq!(
             classify_write_error(&Error::Unavailable(error_details("", &[])), false),
-            FailureKind::Unknown
+            FailedRequestOutcome::PossiblyApplied
         );
         let maybe_applied = Error::Unavailable(error_details("NO_REPLICA", &[("applied", "unknown")]));
-        assert_eq!(classify_write_error(&maybe_applied, false), FailureKind::Unknown);
-        assert_eq!(classify_write_error(&Error::NotFound, false), FailureKind::Rejected(Rejection::NotFound));
-        assert_eq!(classify_write_error(&Error::NotFound, true), FailureKind::Unknown);
-        assert_eq!(classify_write_error(&Error::DeadlineExceeded, false), FailureKind::Unknown);
+        assert_eq!(classify_write_error(&maybe_applied, false), FailedRequestOutcome::PossiblyApplied);
+        assert_eq!(
+            classify_write_error(&Error::NotFound, false),
+            FailedRequestOutcome::Rejected(Rejection::NotFound)
+        );
+        assert_eq!(classify_write_error(&Error::NotFound, true), FailedRequestOutcome::PossiblyApplied);
+        assert_eq!(
+            classify_write_error(&Error::DeadlineExceeded, false),
+            FailedRequestOutcome::PossiblyApplied
+        );
     }
 
     #[test]
     fn partial_success_identifies_accepting_replica() {
         let details = *error_details("CONSISTENCY_NOT_REACHED", &[("replica_id", "3")]);
         let partial = Error::Partial(Box::new(Partial { details, ..Partial::default() }));
-        assert_eq!(classify_write_error(&partial, true), FailureKind::PartialSuccess(3));
+        assert_eq!(classify_write_error(&partial, true), FailedRequestOutcome::PartialSuccess(3));
     }
 
     #[test]
     fn timed_out_read_counts_as_rejected() {
         assert_eq!(
             classify_read_error(&Error::DeadlineExceeded),
-            FailureKind::Rejected(Rejection::Unavailable)
+            FailedRequestOutcome::Rejected(Rejection::Unavailable)
         );
     }
 }

@@ -7,7 +7,7 @@ use sojourn_client::{Changes, Client, SessionId};
 use super::ClientContext;
 
 /// The number of tasks that send requests concurrently during an overload fault.
-const WORKER_COUNT: u32 = 32;
+const LOAD_WORKER_COUNT: u32 = 32;
 /// The namespace for overload traffic. It is separate, so that this traffic does not change the sessions that
 /// the invariants check.
 const LOAD_NAMESPACE: &str = "load";
@@ -18,18 +18,18 @@ const UNKNOWN_IDS_PER_BATCH: u32 = 100;
 /// Generates load whenever an overload fault targets this region.
 #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
 pub(super) async fn run_load_generator(context: ClientContext) {
-    let mut overload = context.blackboard.overloaded_region.subscribe();
+    let mut overload = context.shared_state.overloaded_region.subscribe();
     let mut client = None;
     loop {
-        let region = context.region;
+        let region = context.region_index;
         if overload.wait_for(|loaded| *loaded == Some(region)).await.is_err() {
             return;
         }
         let client = match &client {
             Some(client) => Client::clone(client),
-            None => client.insert(context.connect(0, 0x10ad).await).clone(),
+            None => client.insert(context.connect_client(0, 0x10ad).await).clone(),
         };
-        let mut workers: Vec<_> = (0..WORKER_COUNT)
+        let mut workers: Vec<_> = (0..LOAD_WORKER_COUNT)
             .map(|_| tokio::spawn(run_load_worker(context.clone(), client.clone())))
             .collect();
         workers.push(tokio::spawn(read_unknown_ids(context.clone(), client.clone())));
@@ -44,7 +44,7 @@ pub(super) async fn run_load_generator(context: ClientContext) {
 /// the other replicas before it reports a session as unknown.
 async fn read_unknown_ids(context: ClientContext, client: Client) {
     let mut next_index = 0;
-    while *context.blackboard.overloaded_region.borrow() == Some(context.region) {
+    while *context.shared_state.overloaded_region.borrow() == Some(context.region_index) {
         let ids: Vec<SessionId> = (next_index..next_index + UNKNOWN_IDS_PER_BATCH)
             .map(|it| format!("nobody-{it}").into())
             .collect();
@@ -57,7 +57,7 @@ async fn read_unknown_ids(context: ClientContext, client: Client) {
 
 async fn run_load_worker(context: ClientContext, client: Client) {
     let mut session = None;
-    while *context.blackboard.overloaded_region.borrow() == Some(context.region) {
+    while *context.shared_state.overloaded_region.borrow() == Some(context.region_index) {
         let succeeded = match &session {
             None => {
                 let created = client.create(LOAD_NAMESPACE).await;
@@ -67,7 +67,7 @@ async fn run_load_worker(context: ClientContext, client: Client) {
             Some(id) => client.update(LOAD_NAMESPACE, id, Changes::new().add("n", 1)).await.is_ok(),
         };
         if succeeded {
-            context.blackboard.state.lock().load_success_count += 1;
+            context.shared_state.progress.lock().successful_load_request_count += 1;
         }
         // Always sleep, or requests that fail immediately would keep simulated time from advancing.
         tokio::time::sleep(REQUEST_INTERVAL).await;

@@ -18,13 +18,13 @@ use parking_lot::Mutex;
 use sojourn_client::{CausalToken, Client, ClientConfig, Environment, SessionId as Secret, TlsConfig};
 use sojourn_proto::directory::v1::Policy;
 
-use self::classify::FailureKind;
+use self::classify::FailedRequestOutcome;
 use self::request::{PlannedRequest, RequestSuccess};
-use super::blackboard::{Blackboard, KnownSession, RunStage};
+use super::blackboard::{KnownSession, RunPhase, SharedRunState};
 use super::certificates::CLUSTER_ID;
 use super::config::node_address;
 use super::content::NAMESPACE;
-use super::direct_client::DirectClient;
+use super::direct_client::SingleNodeClient;
 use super::node::SimNode;
 use crate::env::{NetworkFaultLayer, SimNetwork};
 use crate::plan::{
@@ -38,9 +38,9 @@ use crate::retry_policy::may_retry_on_other_node;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How many times a client tries to map a replica ID to its node. The mapping is missing until that node's
 /// status has been polled.
-const RESOLVE_ATTEMPTS_MAX: u32 = 40;
+const REPLICA_RESOLVE_ATTEMPTS_MAX: u32 = 40;
 /// The timeout of the requests that check whether the cluster works again after all faults have ended.
-const LIVENESS_TIMEOUT_MS: u64 = 15_000;
+const LIVENESS_REQUEST_TIMEOUT_MS: u64 = 15_000;
 
 /// Returns the name of the host that runs a region's clients.
 pub(super) fn client_host_name(region: &str) -> String {
@@ -53,12 +53,12 @@ pub(super) struct ClientContext {
     pub(super) plan: Arc<Plan>,
     pub(super) recorder: SharedRecorder,
     pub(super) fault_layer: NetworkFaultLayer,
-    pub(super) blackboard: Arc<Blackboard>,
+    pub(super) shared_state: Arc<SharedRunState>,
     pub(super) tls: TlsConfig,
     /// The TLS configuration of a client that is not allowed to access the namespace of the simulated
     /// sessions.
     pub(super) unauthorized_tls: TlsConfig,
-    pub(super) region: usize,
+    pub(super) region_index: usize,
     /// All nodes, including those that faults add later.
     pub(super) nodes: Arc<Mutex<Vec<Arc<SimNode>>>>,
 }
@@ -68,17 +68,18 @@ struct SimClient {
     context: ClientContext,
     /// The client's index in the plan. It is `None` for the extra client that checks whether the cluster
     /// works again after all faults have ended.
-    index: Option<u16>,
-    client: Client,
-    direct_clients: BTreeMap<NodeId, DirectClient>,
+    index_in_plan: Option<u16>,
+    library_client: Client,
+    single_node_clients: BTreeMap<NodeId, SingleNodeClient>,
 }
 
 impl ClientContext {
     /// Runs all clients of the region. This future never completes.
     #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
-    pub(super) async fn run(self) {
+    pub(super) async fn run_all_clients(self) {
         let shape = &self.plan.shape;
-        for number in (0..shape.clients).filter(|number| shape.region_of_client(*number) == self.region) {
+        for number in (0..shape.clients).filter(|number| shape.region_of_client(*number) == self.region_index)
+        {
             let context = self.clone();
             tokio::spawn(async move {
                 let mut user = SimClient::connect(context, Some(number)).await;
@@ -98,7 +99,7 @@ impl ClientContext {
             tokio::spawn(browsers::run_browsers(self.clone()));
         }
         if has_redis_workload(&self.plan) {
-            tokio::spawn(redis::run(self.clone()));
+            tokio::spawn(redis::run_redis_clients(self.clone()));
         }
         let mut liveness_client = SimClient::connect(self, None).await;
         liveness_client.run_liveness_operations().await;
@@ -106,22 +107,22 @@ impl ClientContext {
     }
 
     fn region_name(&self) -> &str {
-        self.plan.shape.regions.get(self.region).map_or("", |region| region.name.as_str())
+        self.plan.shape.regions.get(self.region_index).map_or("", |region| region.name.as_str())
     }
 
     /// Creates a `Client` and connects it to the cluster, retrying until that succeeds. Its endpoint list
     /// starts with the nodes of the local region.
-    async fn connect(&self, retries: u32, seed: u64) -> Client {
+    async fn connect_client(&self, retries: u32, seed: u64) -> Client {
         let network = SimNetwork {
             fault_layer: self.fault_layer.clone(),
-            host: client_host_name(self.region_name()),
-            follows_moves: true,
+            local_host_name: client_host_name(self.region_name()),
+            follows_address_changes: true,
         };
         let environment = Environment::simulated(Arc::new(network), self.plan.seed ^ seed);
         loop {
             let nodes = self.nodes.lock().clone();
             let (local_nodes, remote_nodes): (Vec<_>, Vec<_>) =
-                nodes.iter().partition(|node| node.region == self.region);
+                nodes.iter().partition(|node| node.region_index == self.region_index);
             let endpoints = local_nodes.into_iter().chain(remote_nodes).map(|node| node_address(&node.name));
             let config = ClientConfig::new(endpoints, CLUSTER_ID, self.tls.clone());
             let config = config.region(self.region_name()).streams_per_node(1).retries_max(retries);
@@ -134,9 +135,9 @@ impl ClientContext {
 
     /// Returns the node with the replica ID `replica`. If no status poll has reported that ID yet, waits a
     /// limited time and then returns `None`.
-    async fn resolve_replica(&self, replica: u32) -> Option<NodeId> {
-        for _ in 0..RESOLVE_ATTEMPTS_MAX {
-            if let Some(node) = self.blackboard.state.lock().nodes_by_replica_id.get(&replica) {
+    async fn resolve_replica_to_node(&self, replica: u32) -> Option<NodeId> {
+        for _ in 0..REPLICA_RESOLVE_ATTEMPTS_MAX {
+            if let Some(node) = self.shared_state.progress.lock().nodes_by_replica_id.get(&replica) {
                 return Some(*node);
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -146,48 +147,48 @@ impl ClientContext {
 }
 
 impl SimClient {
-    async fn connect(context: ClientContext, index: Option<u16>) -> Self {
+    async fn connect(context: ClientContext, index_in_plan: Option<u16>) -> Self {
         // Half of the clients disable the library's retries, so that the outcome of their requests is
         // unambiguous.
-        let retries = if index.is_none_or(may_retry_on_other_node) { 4 } else { 0 };
-        let seed = u64::from(index.unwrap_or(u16::MAX - context.region as u16)) << 40;
-        let client = context.connect(retries, seed).await;
-        if index == Some(0) {
-            set_policy(&client, context.plan.shape.sessions_max).await;
+        let retries = if index_in_plan.is_none_or(may_retry_on_other_node) { 4 } else { 0 };
+        let seed = u64::from(index_in_plan.unwrap_or(u16::MAX - context.region_index as u16)) << 40;
+        let library_client = context.connect_client(retries, seed).await;
+        if index_in_plan == Some(0) {
+            set_session_limit_policy(&library_client, context.plan.shape.sessions_max).await;
         }
-        context.blackboard.state.lock().clients_connected += 1;
-        Self { context, index, client, direct_clients: BTreeMap::new() }
+        context.shared_state.progress.lock().connected_client_count += 1;
+        Self { context, index_in_plan, library_client, single_node_clients: BTreeMap::new() }
     }
 
     /// Sends this client's planned requests sequentially, each no earlier than its planned time. Skips the
     /// remaining requests once fault injection has ended.
     async fn run_planned_operations(&mut self) {
-        let blackboard = self.context.blackboard.clone();
-        let stage = blackboard.wait_for_stage(|stage| *stage > RunStage::Start).await;
-        let RunStage::Chaos { started_us } = stage else { return };
+        let blackboard = self.context.shared_state.clone();
+        let stage = blackboard.wait_for_phase(|stage| *stage > RunPhase::Startup).await;
+        let RunPhase::Chaos { started_at_us } = stage else { return };
         let plan = self.context.plan.clone();
         for (operation_index, operation) in plan.operations.iter().enumerate() {
-            if Some(operation.client) != self.index {
+            if Some(operation.client) != self.index_in_plan {
                 continue;
             }
-            let due_us = started_us + operation.at_ms * 1_000;
+            let due_us = started_at_us + operation.at_ms * 1_000;
             let now_us = self.context.recorder.now_us();
             tokio::time::sleep(Duration::from_micros(due_us.saturating_sub(now_us))).await;
-            if blackboard.stage() > stage {
+            if blackboard.phase() > stage {
                 break;
             }
             self.run_operation(operation_index, operation).await;
         }
-        blackboard.state.lock().clients_done += 1;
+        blackboard.progress.lock().finished_client_count += 1;
     }
 
     /// Waits until the cluster has recovered from all faults, and then creates, updates and reads a new
     /// session to check that requests succeed again.
     async fn run_liveness_operations(&mut self) {
-        let blackboard = self.context.blackboard.clone();
-        blackboard.wait_for_stage(|stage| *stage >= RunStage::Liveness).await;
+        let blackboard = self.context.shared_state.clone();
+        blackboard.wait_for_phase(|stage| *stage >= RunPhase::Liveness).await;
         let plan = self.context.plan.clone();
-        let region = self.context.region;
+        let region = self.context.region_index;
         let session = SessionId(plan.shape.sessions + region as u32);
         let actions = [Action::Create, Action::Set { field: 0 }, Action::Read];
         for (operation_index, action) in (plan.operations.len() + region * actions.len()..).zip(actions) {
@@ -201,16 +202,16 @@ impl SimClient {
                 token: TokenChoice::Own,
                 shows: IdChoice::Newest,
                 repeated: false,
-                timeout_ms: LIVENESS_TIMEOUT_MS,
+                timeout_ms: LIVENESS_REQUEST_TIMEOUT_MS,
             };
             self.run_operation(operation_index, &operation).await;
         }
-        blackboard.state.lock().liveness_regions_done += 1;
+        blackboard.progress.lock().regions_done_with_liveness_check += 1;
     }
 
     async fn run_operation(&mut self, operation_index: usize, operation: &PlannedOperation) {
         let context = self.context.clone();
-        let known = context.blackboard.state.lock().sessions.get(&operation.session).cloned();
+        let known = context.shared_state.progress.lock().known_sessions.get(&operation.session).cloned();
         // Skip a creation if the session exists, and any other operation if it does not.
         if known.is_none() != (operation.action == Action::Create) {
             return;
@@ -220,35 +221,37 @@ impl SimClient {
             return;
         }
         let is_create = operation.action == Action::Create;
-        if is_create && !context.blackboard.state.lock().pending_creations.insert(operation.session) {
+        if is_create && !context.shared_state.progress.lock().sessions_being_created.insert(operation.session)
+        {
             return;
         }
-        let token = known.as_ref().and_then(|known| self.select_token(operation, known));
-        let known = known.as_ref().filter(|_| operation.action.presents_id());
-        let presented_id = known.map_or(IdVersion::Original, |known| known.ids.select(operation.shows));
-        let id = known.and_then(|known| known.secrets.get(&presented_id));
-        let call = PlannedRequest {
-            client: &self.client,
-            shape: &context.plan.shape,
+        let causal_token = known.as_ref().and_then(|known| self.select_causal_token(operation, known));
+        let known = known.as_ref().filter(|_| operation.action.presents_session_id());
+        let presented_id =
+            known.map_or(IdVersion::Original, |known| known.id_versions.select_id(operation.shows));
+        let session_id = known.and_then(|known| known.secret_ids_by_version.get(&presented_id));
+        let planned_request = PlannedRequest {
+            client: &self.library_client,
+            cluster_shape: &context.plan.shape,
             operation,
             operation_index,
-            id,
+            session_id,
             id_version: presented_id,
-            token,
+            causal_token,
         };
         context.recorder.record(RunEvent::RequestSent {
             operation: operation_index,
             is_retry: false,
             presented_id,
         });
-        let outcome = call.send().await;
-        let retry_request = call.build_retry().filter(|_| operation.repeated);
+        let outcome = planned_request.send().await;
+        let retry_request = planned_request.build_retry_request().filter(|_| operation.repeated);
         if matches!(outcome, Err(sojourn_client::Error::Rotated(_))) {
             self.mark_id_replaced(operation.session, presented_id);
         }
-        let result = self.process_outcome(operation_index, operation, outcome).await;
+        let result = self.process_request_outcome(operation_index, operation, outcome).await;
         if is_create {
-            context.blackboard.state.lock().pending_creations.remove(&operation.session);
+            context.shared_state.progress.lock().sessions_being_created.remove(&operation.session);
         }
         let acknowledging_node = match &result {
             RequestResult::Acknowledged { node } => Some(*node),
@@ -264,18 +267,20 @@ impl SimClient {
         }
     }
 
-    fn select_token(&self, operation: &PlannedOperation, known: &KnownSession) -> Option<CausalToken> {
+    fn select_causal_token(&self, operation: &PlannedOperation, known: &KnownSession) -> Option<CausalToken> {
         match operation.token {
             TokenChoice::None => None,
-            TokenChoice::Own => known.client_tokens.get(&self.index.unwrap_or(u16::MAX)).cloned(),
-            TokenChoice::Newest => Some(known.newest_token.clone()),
-            TokenChoice::Forged => Some(request::forged_token(known.partition)),
+            TokenChoice::Own => {
+                known.causal_tokens_by_client.get(&self.index_in_plan.unwrap_or(u16::MAX)).cloned()
+            }
+            TokenChoice::Newest => Some(known.newest_causal_token.clone()),
+            TokenChoice::Forged => Some(request::forged_causal_token(known.partition)),
         }
     }
 
     /// Converts a request's outcome to a `RequestResult` for the run's history. Also stores the session ID
     /// and causal token from the response, for later requests.
-    async fn process_outcome(
+    async fn process_request_outcome(
         &self,
         operation_index: usize,
         operation: &PlannedOperation,
@@ -284,10 +289,15 @@ impl SimClient {
         let context = &self.context;
         let failure = match outcome {
             Ok(success) => {
-                let node = context.resolve_replica(success.replica_id).await;
-                self.store_id_and_token(operation_index, operation, success.new_id.as_ref(), &success.token);
-                let Some(node) = node else { return RequestResult::Unknown };
-                return match success.observed {
+                let node = context.resolve_replica_to_node(success.replica_id).await;
+                self.store_id_and_token(
+                    operation_index,
+                    operation,
+                    success.new_session_id.as_ref(),
+                    &success.causal_token,
+                );
+                let Some(node) = node else { return RequestResult::OutcomeUnknown };
+                return match success.observed_session {
                     Some(observed) => RequestResult::Read { node, observed },
                     None => RequestResult::Acknowledged { node },
                 };
@@ -305,24 +315,24 @@ impl SimClient {
                         &partial.token,
                     );
                 }
-                classify::classify_write_error(&error, self.index.is_none_or(may_retry_on_other_node))
+                classify::classify_write_error(&error, self.index_in_plan.is_none_or(may_retry_on_other_node))
             }
         };
         match failure {
-            FailureKind::Rejected(refusal) => RequestResult::Rejected(refusal),
-            FailureKind::Unknown => RequestResult::Unknown,
-            FailureKind::PartialSuccess(replica) => context
-                .resolve_replica(replica)
+            FailedRequestOutcome::Rejected(rejection) => RequestResult::Rejected(rejection),
+            FailedRequestOutcome::PossiblyApplied => RequestResult::OutcomeUnknown,
+            FailedRequestOutcome::PartialSuccess(replica) => context
+                .resolve_replica_to_node(replica)
                 .await
-                .map_or(RequestResult::Unknown, |node| RequestResult::PartialSuccess { node }),
+                .map_or(RequestResult::OutcomeUnknown, |node| RequestResult::PartialSuccess { node }),
         }
     }
 
     /// Records that a rotation has replaced the session ID `id`. Called after a node has rejected the ID for
     /// that reason.
     fn mark_id_replaced(&self, session: SessionId, id: IdVersion) {
-        if let Some(known) = self.context.blackboard.state.lock().sessions.get_mut(&session) {
-            known.ids.record_rejected(id);
+        if let Some(known) = self.context.shared_state.progress.lock().known_sessions.get_mut(&session) {
+            known.id_versions.record_rejected(id);
         }
     }
 
@@ -333,20 +343,20 @@ impl SimClient {
         id: Option<&Secret>,
         token: &CausalToken,
     ) {
-        let mut state = self.context.blackboard.state.lock();
-        match (id, state.sessions.get_mut(&operation.session)) {
+        let mut state = self.context.shared_state.progress.lock();
+        match (id, state.known_sessions.get_mut(&operation.session)) {
             (Some(id), Some(known)) if operation.action != Action::Create => {
                 known.add_rotated_id(IdVersion::FromRotation(operation_index), id.clone());
             }
             (Some(id), _) => {
                 let known = KnownSession::new(id.clone(), token.clone());
-                state.sessions.insert(operation.session, known);
+                state.known_sessions.insert(operation.session, known);
             }
             (None, _) => {}
         }
-        if let Some(known) = state.sessions.get_mut(&operation.session) {
-            known.newest_token = token.clone();
-            known.client_tokens.insert(self.index.unwrap_or(u16::MAX), token.clone());
+        if let Some(known) = state.known_sessions.get_mut(&operation.session) {
+            known.newest_causal_token = token.clone();
+            known.causal_tokens_by_client.insert(self.index_in_plan.unwrap_or(u16::MAX), token.clone());
         }
     }
 
@@ -360,10 +370,11 @@ impl SimClient {
     ) {
         let context = self.context.clone();
         let Some(target) = context.nodes.lock().get(usize::from(node.0)).cloned() else { return };
-        let direct_client = match self.direct_clients.entry(node) {
+        let direct_client = match self.single_node_clients.entry(node) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(entry) => {
-                let Ok(direct_client) = DirectClient::new(&client_host_name(context.region_name()), &target)
+                let Ok(direct_client) =
+                    SingleNodeClient::new(&client_host_name(context.region_name()), &target)
                 else {
                     return;
                 };
@@ -376,11 +387,11 @@ impl SimClient {
             presented_id,
         });
         let result = match direct_client.update_session(request).await {
-            Ok(response) => match context.resolve_replica(response.replica_id).await {
+            Ok(response) => match context.resolve_replica_to_node(response.replica_id).await {
                 Some(node) => RequestResult::Acknowledged { node },
-                None => RequestResult::Unknown,
+                None => RequestResult::OutcomeUnknown,
             },
-            Err(_) => RequestResult::Unknown,
+            Err(_) => RequestResult::OutcomeUnknown,
         };
         context.recorder.record(RunEvent::RequestCompleted {
             operation: operation_index,
@@ -392,7 +403,7 @@ impl SimClient {
 
 /// Sets the limit on sessions per principal, if `sessions_max` is given. Retries until every node has the
 /// limit.
-async fn set_policy(client: &Client, sessions_max: Option<u64>) {
+async fn set_session_limit_policy(client: &Client, sessions_max: Option<u64>) {
     let Some(sessions_max) = sessions_max else { return };
     let policy = || Policy { sessions_max: Some(sessions_max), ..Policy::default() };
     let set = || {

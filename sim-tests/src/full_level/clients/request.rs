@@ -11,24 +11,24 @@ use crate::record::{IdVersion, ObservedState};
 pub(super) struct RequestSuccess {
     /// The ID of the replica that served the read or accepted the write.
     pub(super) replica_id: u32,
-    pub(super) token: CausalToken,
+    pub(super) causal_token: CausalToken,
     /// The session state that a read returned, or `None` for a write.
-    pub(super) observed: Option<ObservedState>,
+    pub(super) observed_session: Option<ObservedState>,
     /// The new session ID after a creation or a rotation.
-    pub(super) new_id: Option<Secret>,
+    pub(super) new_session_id: Option<Secret>,
 }
 
 /// A planned operation, with everything needed to send it.
 pub(super) struct PlannedRequest<'a> {
     pub(super) client: &'a Client,
-    pub(super) shape: &'a ClusterShape,
+    pub(super) cluster_shape: &'a ClusterShape,
     pub(super) operation: &'a PlannedOperation,
     pub(super) operation_index: usize,
     /// The session ID to present, or `None` if the action needs none.
-    pub(super) id: Option<&'a Secret>,
+    pub(super) session_id: Option<&'a Secret>,
     /// Identifies the session ID that the request sends: the original ID, or the ID from a specific rotation.
     pub(super) id_version: IdVersion,
-    pub(super) token: Option<CausalToken>,
+    pub(super) causal_token: Option<CausalToken>,
 }
 
 /// Returns an operation's idempotency key. The key is deliberately long, because a node rejects a session ID
@@ -39,20 +39,20 @@ pub(super) fn idempotency_key_for(operation_index: usize) -> String {
 
 impl PlannedRequest<'_> {
     pub(super) async fn send(&self) -> Result<RequestSuccess, Error> {
-        match (self.operation.action, self.id) {
-            (Action::Create, _) => self.create().await,
-            (Action::LogOutEverywhere { principal }, _) => self.log_out_everywhere(principal).await,
-            (Action::EndNamespace, _) => self.end_namespace().await,
-            (Action::Read, Some(id)) => self.read(id).await,
-            (Action::Touch, Some(id)) => self.touch(id).await,
-            (Action::Rotate { grace_ms }, Some(id)) => self.rotate(id, grace_ms).await,
-            (Action::Revoke, Some(id)) => self.revoke(id).await,
-            (_, Some(id)) => self.update(id).await,
+        match (self.operation.action, self.session_id) {
+            (Action::Create, _) => self.create_session().await,
+            (Action::LogOutEverywhere { principal }, _) => self.send_global_logout(principal).await,
+            (Action::EndNamespace, _) => self.send_namespace_logout().await,
+            (Action::Read, Some(id)) => self.read_session(id).await,
+            (Action::Touch, Some(id)) => self.touch_session(id).await,
+            (Action::Rotate { grace_ms }, Some(id)) => self.rotate_session_id(id, grace_ms).await,
+            (Action::Revoke, Some(id)) => self.revoke_session(id).await,
+            (_, Some(id)) => self.update_session(id).await,
             (_, None) => Err(Error::NotFound),
         }
     }
 
-    async fn create(&self) -> Result<RequestSuccess, Error> {
+    async fn create_session(&self) -> Result<RequestSuccess, Error> {
         let initial_changes =
             changes_for_action(self.operation.action, self.operation_index).unwrap_or_default();
         let call = self
@@ -60,35 +60,40 @@ impl PlannedRequest<'_> {
             .create(NAMESPACE)
             .changes(initial_changes)
             .idempotency_key(idempotency_key_for(self.operation_index));
-        let call = call.idle_timeout_ms(self.shape.idle_timeout_ms);
-        let call = call.absolute_timeout_ms(self.shape.absolute_timeout_ms);
+        let call = call.idle_timeout_ms(self.cluster_shape.idle_timeout_ms);
+        let call = call.absolute_timeout_ms(self.cluster_shape.absolute_timeout_ms);
         let created = with_write_options(call, self).await?;
         Ok(RequestSuccess {
             replica_id: created.replica_id,
-            token: created.token,
-            observed: None,
-            new_id: Some(created.id),
+            causal_token: created.token,
+            observed_session: None,
+            new_session_id: Some(created.id),
         })
     }
 
-    async fn read(&self, id: &Secret) -> Result<RequestSuccess, Error> {
+    async fn read_session(&self, id: &Secret) -> Result<RequestSuccess, Error> {
         let call = self.client.get(NAMESPACE, id).timeout_ms(self.timeout_ms());
         let call = call.consistency(match self.operation.consistency {
             plan::Consistency::LocalOne => Consistency::LocalOne,
             plan::Consistency::LocalQuorum => Consistency::LocalQuorum,
             plan::Consistency::EachQuorum | plan::Consistency::All => Consistency::All,
         });
-        let call = match &self.token {
+        let call = match &self.causal_token {
             Some(token) => call.after(token),
             None => call,
         };
         let read = call.await?;
         let id = Some(self.id_version).filter(|_| !read.id_replaced);
-        let observed = Some(ObservedState::Live(observed_content(&read.session, id)));
-        Ok(RequestSuccess { replica_id: read.replica_id, token: read.token, observed, new_id: None })
+        let observed_session = Some(ObservedState::Live(observed_content(&read.session, id)));
+        Ok(RequestSuccess {
+            replica_id: read.replica_id,
+            causal_token: read.token,
+            observed_session,
+            new_session_id: None,
+        })
     }
 
-    async fn touch(&self, id: &Secret) -> Result<RequestSuccess, Error> {
+    async fn touch_session(&self, id: &Secret) -> Result<RequestSuccess, Error> {
         let touched = with_write_options(
             self.client.touch(NAMESPACE, id).idempotency_key(idempotency_key_for(self.operation_index)),
             self,
@@ -96,13 +101,13 @@ impl PlannedRequest<'_> {
         .await?;
         Ok(RequestSuccess {
             replica_id: touched.replica_id,
-            token: touched.token,
-            observed: None,
-            new_id: None,
+            causal_token: touched.token,
+            observed_session: None,
+            new_session_id: None,
         })
     }
 
-    async fn rotate(&self, id: &Secret, grace_ms: u32) -> Result<RequestSuccess, Error> {
+    async fn rotate_session_id(&self, id: &Secret, grace_ms: u32) -> Result<RequestSuccess, Error> {
         let call = self
             .client
             .rotate(NAMESPACE, id)
@@ -111,13 +116,13 @@ impl PlannedRequest<'_> {
         let rotated = with_write_options(call, self).await?;
         Ok(RequestSuccess {
             replica_id: rotated.replica_id,
-            token: rotated.token,
-            observed: None,
-            new_id: Some(rotated.id),
+            causal_token: rotated.token,
+            observed_session: None,
+            new_session_id: Some(rotated.id),
         })
     }
 
-    async fn revoke(&self, id: &Secret) -> Result<RequestSuccess, Error> {
+    async fn revoke_session(&self, id: &Secret) -> Result<RequestSuccess, Error> {
         let call = self
             .client
             .revoke(NAMESPACE, id, "logout")
@@ -125,44 +130,52 @@ impl PlannedRequest<'_> {
         let revoked = with_write_options(call, self).await?;
         Ok(RequestSuccess {
             replica_id: revoked.replica_id,
-            token: revoked.token,
-            observed: None,
-            new_id: None,
+            causal_token: revoked.token,
+            observed_session: None,
+            new_session_id: None,
         })
     }
 
-    async fn log_out_everywhere(&self, principal: u8) -> Result<RequestSuccess, Error> {
+    async fn send_global_logout(&self, principal: u8) -> Result<RequestSuccess, Error> {
         let call = self.client.end_all_sessions(NAMESPACE, &format!("p{principal}"));
         let call = call.idempotency_key(idempotency_key_for(self.operation_index));
         let replica = call
-            .with_levels_and_timeout(self.write_consistency(), self.durability(), self.timeout_ms())
+            .with_consistency_durability_and_timeout(
+                self.write_consistency(),
+                self.durability(),
+                self.timeout_ms(),
+            )
             .await?
             .replica_id;
-        Ok(self.global_write_success(replica))
+        Ok(self.logout_success(replica))
     }
 
-    async fn end_namespace(&self) -> Result<RequestSuccess, Error> {
+    async fn send_namespace_logout(&self) -> Result<RequestSuccess, Error> {
         let call =
             self.client.end_namespace(NAMESPACE).idempotency_key(idempotency_key_for(self.operation_index));
         let replica = call
-            .with_levels_and_timeout(self.write_consistency(), self.durability(), self.timeout_ms())
+            .with_consistency_durability_and_timeout(
+                self.write_consistency(),
+                self.durability(),
+                self.timeout_ms(),
+            )
             .await?
             .replica_id;
-        Ok(self.global_write_success(replica))
+        Ok(self.logout_success(replica))
     }
 
     /// Builds the result of a successful global logout or namespace logout. The result keeps the request's
     /// causal token, because these writes return no token for the session's partition.
-    fn global_write_success(&self, replica_id: u32) -> RequestSuccess {
+    fn logout_success(&self, replica_id: u32) -> RequestSuccess {
         RequestSuccess {
             replica_id,
-            token: self.token.clone().unwrap_or_default(),
-            observed: None,
-            new_id: None,
+            causal_token: self.causal_token.clone().unwrap_or_default(),
+            observed_session: None,
+            new_session_id: None,
         }
     }
 
-    async fn update(&self, id: &Secret) -> Result<RequestSuccess, Error> {
+    async fn update_session(&self, id: &Secret) -> Result<RequestSuccess, Error> {
         let changes = changes_for_action(self.operation.action, self.operation_index).unwrap_or_default();
         let call = self
             .client
@@ -171,22 +184,22 @@ impl PlannedRequest<'_> {
         let updated = with_write_options(call, self).await?;
         Ok(RequestSuccess {
             replica_id: updated.replica_id,
-            token: updated.token,
-            observed: None,
-            new_id: None,
+            causal_token: updated.token,
+            observed_session: None,
+            new_session_id: None,
         })
     }
 
     /// Builds a retry of this update with the same idempotency key. Returns `None` unless the action changes
     /// an attribute, a counter or a set.
-    pub(super) fn build_retry(&self) -> Option<pb::UpdateRequest> {
+    pub(super) fn build_retry_request(&self) -> Option<pb::UpdateRequest> {
         let options = pb::WriteOptions {
             idempotency_key: idempotency_key_for(self.operation_index).into(),
             ..Default::default()
         };
         Some(pb::UpdateRequest {
             namespace: NAMESPACE.to_owned(),
-            session_id: self.id?.reveal().to_owned(),
+            session_id: self.session_id?.reveal().to_owned(),
             changes: Some(proto_changes_for_action(self.operation.action, self.operation_index)?),
             options: Some(options),
             ..Default::default()
@@ -216,28 +229,36 @@ impl PlannedRequest<'_> {
 
 /// Applies the planned consistency level, durability, timeout and causal token to a write.
 fn with_write_options<C: WriteBuilder>(call: C, request: &PlannedRequest<'_>) -> C {
-    let call =
-        call.with_levels_and_timeout(request.write_consistency(), request.durability(), request.timeout_ms());
-    match &request.token {
-        Some(token) => call.with_token(token),
+    let call = call.with_consistency_durability_and_timeout(
+        request.write_consistency(),
+        request.durability(),
+        request.timeout_ms(),
+    );
+    match &request.causal_token {
+        Some(token) => call.with_causal_token(token),
         None => call,
     }
 }
 
 /// The options that all write builders of the client library support.
 trait WriteBuilder: Sized {
-    fn with_levels_and_timeout(self, level: Consistency, durability: Durability, timeout_ms: u32) -> Self;
-    fn with_token(self, token: &CausalToken) -> Self;
+    fn with_consistency_durability_and_timeout(
+        self,
+        level: Consistency,
+        durability: Durability,
+        timeout_ms: u32,
+    ) -> Self;
+    fn with_causal_token(self, token: &CausalToken) -> Self;
 }
 
 macro_rules! writes {
     ($($call:ident),*) => {$(
         impl WriteBuilder for sojourn_client::$call<'_> {
-            fn with_levels_and_timeout(self, level: Consistency, durability: Durability, timeout_ms: u32) -> Self {
+            fn with_consistency_durability_and_timeout(self, level: Consistency, durability: Durability, timeout_ms: u32) -> Self {
                 self.consistency(level).durability(durability).timeout_ms(timeout_ms)
             }
 
-            fn with_token(self, token: &CausalToken) -> Self {
+            fn with_causal_token(self, token: &CausalToken) -> Self {
                 self.after(token)
             }
         }
@@ -250,7 +271,7 @@ writes!(CreateCall, UpdateCall, TouchCall, RotateCall, RevokeCall, EndAllSession
 ///
 /// The token attributes the writes to a future restart (incarnation) of replica 1. A past incarnation would
 /// be unreliable, because nodes eventually stop tracking old incarnations individually.
-pub(super) fn forged_token(partition: u16) -> CausalToken {
+pub(super) fn forged_causal_token(partition: u16) -> CausalToken {
     let mut bytes = vec![1];
     // After the version byte come five varints: the partition, the number of origins, the replica ID, the
     // incarnation and the sequence number.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use sojourn_client::{Changes, Client, Error, SessionId};
 
-use super::super::blackboard::RunStage;
+use super::super::blackboard::RunPhase;
 use super::super::content::NAMESPACE;
 use super::ClientContext;
 use crate::record::RunEvent;
@@ -16,26 +16,30 @@ use crate::record::RunEvent;
 pub(in crate::full_level) const UNAUTHORIZED_CLIENT_NAME: &str = "stranger";
 
 /// The interval between the unauthorized client's attempts to access a session.
-const ATTEMPT_INTERVAL: Duration = Duration::from_millis(1_500);
-const TIMEOUT_MS: u32 = 2_000;
+const ACCESS_ATTEMPT_INTERVAL: Duration = Duration::from_millis(1_500);
+const REQUEST_TIMEOUT_MS: u32 = 2_000;
 /// The random seed of the unauthorized client. It differs from the seeds of all other clients.
-const CLIENT_SEED: u64 = 0x57a6 << 40;
+const UNAUTHORIZED_CLIENT_SEED: u64 = 0x57a6 << 40;
 
 /// Tries to access sessions until the run ends, and records a violation if a response reveals anything about
 /// a session.
 pub(super) async fn run_unauthorized_client(context: ClientContext) {
-    let blackboard = context.blackboard.clone();
-    let client = context.connect(0, CLIENT_SEED + context.region as u64).await;
-    blackboard.wait_for_stage(|stage| *stage > RunStage::Start).await;
+    let blackboard = context.shared_state.clone();
+    let client = context.connect_client(0, UNAUTHORIZED_CLIENT_SEED + context.region_index as u64).await;
+    blackboard.wait_for_phase(|stage| *stage > RunPhase::Startup).await;
     for attempt in 0_usize.. {
-        tokio::time::sleep(ATTEMPT_INTERVAL).await;
+        tokio::time::sleep(ACCESS_ATTEMPT_INTERVAL).await;
         let id = {
-            let state = blackboard.state.lock();
-            let newest = state.sessions.values().rev().filter_map(|known| known.secrets.values().next_back());
+            let state = blackboard.progress.lock();
+            let newest = state
+                .known_sessions
+                .values()
+                .rev()
+                .filter_map(|known| known.secret_ids_by_version.values().next_back());
             newest.cycle().nth(attempt % 7).cloned()
         };
         let Some(id) = id else { continue };
-        let (action, outcome) = try_access(&client, &id, attempt).await;
+        let (action, outcome) = try_access_session(&client, &id, attempt).await;
         let response = match outcome {
             // These errors reveal nothing about the session.
             Err(
@@ -55,16 +59,20 @@ pub(super) async fn run_unauthorized_client(context: ClientContext) {
 
 /// Tries to read, update or revoke a session, depending on `attempt`. Returns a description of the action and
 /// its result.
-async fn try_access(client: &Client, id: &SessionId, attempt: usize) -> (&'static str, Result<(), Error>) {
+async fn try_access_session(
+    client: &Client,
+    id: &SessionId,
+    attempt: usize,
+) -> (&'static str, Result<(), Error>) {
     match attempt % 3 {
-        0 => ("read a session", client.get(NAMESPACE, id).timeout_ms(TIMEOUT_MS).await.map(drop)),
+        0 => ("read a session", client.get(NAMESPACE, id).timeout_ms(REQUEST_TIMEOUT_MS).await.map(drop)),
         1 => {
             let changes = Changes::new().set("intruder", "was here");
-            let update = client.update(NAMESPACE, id, changes).timeout_ms(TIMEOUT_MS);
+            let update = client.update(NAMESPACE, id, changes).timeout_ms(REQUEST_TIMEOUT_MS);
             ("change a session", update.await.map(drop))
         }
         _ => {
-            let revoke = client.revoke(NAMESPACE, id, "intruder").timeout_ms(TIMEOUT_MS);
+            let revoke = client.revoke(NAMESPACE, id, "intruder").timeout_ms(REQUEST_TIMEOUT_MS);
             ("end a session", revoke.await.map(drop))
         }
     }

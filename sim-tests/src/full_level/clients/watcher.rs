@@ -7,37 +7,40 @@ use sojourn_client::{Changed, Client, Watch, WatchCursor, WatchEvent, WatchKind}
 
 use super::super::content::NAMESPACE;
 use super::{ClientContext, RETRY_INTERVAL};
-use crate::plan::{INITIAL_ATTRIBUTE, SessionId, operation_that_wrote};
+use crate::plan::{INITIAL_ATTRIBUTE, SessionId, operation_index_from_value};
 use crate::record::{FeedEvent, RunEvent};
 
 /// The number of event batches after which the change feed client reconnects, to test resuming from a cursor.
-const BATCHES_PER_WATCH: usize = 8;
+const BATCHES_BEFORE_RECONNECT: usize = 8;
 /// How long opening the feed may take before the client retries.
-const OPEN_TIMEOUT_MS: u32 = 5_000;
+const FEED_OPEN_TIMEOUT_MS: u32 = 5_000;
 /// The random seed of the change feed client. It differs from the seeds of all other clients.
-const CLIENT_SEED: u64 = 0xfeed << 40;
+const FEED_CLIENT_SEED: u64 = 0xfeed << 40;
 
 /// Records the change feed's events until the run ends.
 pub(super) async fn run_feed_client(context: ClientContext) {
-    let client = context.connect(0, CLIENT_SEED + context.region as u64).await;
-    let mut consumer =
-        FeedConsumer { context, sessions_by_key: BTreeMap::new(), early_revocations: BTreeSet::new() };
-    let mut watch = open_watch(&client, WatchCursor::default()).await;
-    consumer.context.blackboard.state.lock().feeds_started += 1;
+    let client = context.connect_client(0, FEED_CLIENT_SEED + context.region_index as u64).await;
+    let mut consumer = FeedConsumer {
+        context,
+        sessions_by_key: BTreeMap::new(),
+        keys_revoked_before_creation_event: BTreeSet::new(),
+    };
+    let mut watch = open_change_feed(&client, WatchCursor::default()).await;
+    consumer.context.shared_state.progress.lock().connected_feed_client_count += 1;
     loop {
-        for _ in 0..BATCHES_PER_WATCH {
+        for _ in 0..BATCHES_BEFORE_RECONNECT {
             // An error ends the watch, which is reopened below.
             let Some(Ok(events)) = watch.next().await else { break };
             events.iter().for_each(|event| consumer.record_event(event));
         }
-        watch = open_watch(&client, watch.cursor()).await;
+        watch = open_change_feed(&client, watch.cursor()).await;
     }
 }
 
-async fn open_watch(client: &Client, cursor: WatchCursor) -> Watch {
+async fn open_change_feed(client: &Client, cursor: WatchCursor) -> Watch {
     loop {
         let call = client.watch(NAMESPACE).include_values().from_cursor(cursor.clone());
-        match call.timeout_ms(OPEN_TIMEOUT_MS).await {
+        match call.timeout_ms(FEED_OPEN_TIMEOUT_MS).await {
             Ok(watch) => return watch,
             Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
         }
@@ -51,7 +54,7 @@ struct FeedConsumer {
     sessions_by_key: BTreeMap<[u8; 16], SessionId>,
     /// The keys of sessions whose revocation event arrived before their creation event. This can happen
     /// because the feed does not order writes from different nodes.
-    early_revocations: BTreeSet<[u8; 16]>,
+    keys_revoked_before_creation_event: BTreeSet<[u8; 16]>,
 }
 
 impl FeedConsumer {
@@ -59,16 +62,18 @@ impl FeedConsumer {
         let events = match &event.kind {
             WatchKind::Created(changed) => {
                 self.register_session(event.key, changed);
-                let revocation =
-                    self.early_revocations.take(&event.key).and_then(|key| self.resolve_revocation(key));
+                let revocation = self
+                    .keys_revoked_before_creation_event
+                    .take(&event.key)
+                    .and_then(|key| self.resolve_or_defer_revocation(key));
                 attribute_write_events(event, changed).into_iter().chain(revocation).collect()
             }
             WatchKind::Changed(changed) => attribute_write_events(event, changed),
-            WatchKind::Revoked { .. } => self.resolve_revocation(event.key).into_iter().collect(),
-            WatchKind::Missed { changes: true, .. } => vec![FeedEvent::Missed],
+            WatchKind::Revoked { .. } => self.resolve_or_defer_revocation(event.key).into_iter().collect(),
+            WatchKind::Missed { changes: true, .. } => vec![FeedEvent::WritesMissed],
             _ => Vec::new(),
         };
-        let region = self.context.region;
+        let region = self.context.region_index;
         let partition = event.partition;
         for event in events {
             self.context.recorder.record(RunEvent::FeedEventReceived { region, partition, event });
@@ -77,10 +82,10 @@ impl FeedConsumer {
 
     /// Returns the revocation event for `key`. If the session is not known yet, remembers the revocation and
     /// returns `None`.
-    fn resolve_revocation(&mut self, key: [u8; 16]) -> Option<FeedEvent> {
+    fn resolve_or_defer_revocation(&mut self, key: [u8; 16]) -> Option<FeedEvent> {
         let session = self.sessions_by_key.get(&key);
         if session.is_none() {
-            self.early_revocations.insert(key);
+            self.keys_revoked_before_creation_event.insert(key);
         }
         session.map(|session| FeedEvent::Revoked { session: *session })
     }
@@ -89,8 +94,8 @@ impl FeedConsumer {
     /// `INITIAL_ATTRIBUTE` in `changed`, whose value names the operation that created the session.
     fn register_session(&mut self, key: [u8; 16], changed: &Changed) {
         let initial_attribute = changed.attributes.iter().find(|change| change.name == INITIAL_ATTRIBUTE);
-        let number =
-            initial_attribute.and_then(|change| operation_that_wrote(change.value.as_ref()?.as_bytes()));
+        let number = initial_attribute
+            .and_then(|change| operation_index_from_value(change.value.as_ref()?.as_bytes()));
         if let Some(created) = number.and_then(|number| self.context.plan.operations.get(number)) {
             self.sessions_by_key.insert(key, created.session);
         }
@@ -102,8 +107,12 @@ fn attribute_write_events(event: &WatchEvent, changed: &Changed) -> Vec<FeedEven
     let numbers = changed
         .attributes
         .iter()
-        .filter_map(|change| operation_that_wrote(change.value.as_ref()?.as_bytes()));
+        .filter_map(|change| operation_index_from_value(change.value.as_ref()?.as_bytes()));
     numbers
-        .map(|operation| FeedEvent::AttributeWritten { operation, replica: event.replica_id, at_ms })
+        .map(|operation_index| FeedEvent::AttributeWritten {
+            operation_index,
+            replica_id: event.replica_id,
+            at_ms,
+        })
         .collect()
 }

@@ -25,21 +25,21 @@ pub(super) trait ActiveFault {
     ///
     /// # Errors
     /// Returns an error if the simulation cannot continue.
-    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError>;
+    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError>;
 }
 
 /// A fault that needs no work while it is active, and is reverted in one step.
-pub(super) struct SimpleFault<F, E> {
-    pub(super) has_had_effect: F,
+pub(super) struct CallbackFault<F, E> {
+    pub(super) effect_check: F,
     pub(super) on_end: E,
 }
 
-impl<F: Fn(&World) -> bool, E: FnMut(&mut World)> ActiveFault for SimpleFault<F, E> {
+impl<F: Fn(&World) -> bool, E: FnMut(&mut World)> ActiveFault for CallbackFault<F, E> {
     fn has_had_effect(&self, world: &World) -> bool {
-        (self.has_had_effect)(world)
+        (self.effect_check)(world)
     }
 
-    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
         if !ending {
             return Ok(FaultProgress::Active);
         }
@@ -52,7 +52,7 @@ impl<F: Fn(&World) -> bool, E: FnMut(&mut World)> ActiveFault for SimpleFault<F,
 pub(super) type MaybeActiveFault = Option<Box<dyn ActiveFault>>;
 
 /// Injects a planned fault by dispatching to the module for its kind.
-pub(super) fn inject(
+pub(super) fn inject_fault(
     world: &mut World,
     fault_index: usize,
     fault: &Fault,
@@ -66,7 +66,7 @@ pub(super) fn inject(
         | Fault::Loss { .. }
         | Fault::Delay { .. }
         | Fault::Reset { .. }
-        | Fault::Overload { .. } => network::inject(world, fault_index, fault),
+        | Fault::Overload { .. } => network::inject_network_fault(world, fault_index, fault),
         Fault::PowerLoss { .. }
         | Fault::RegionPowerLoss { .. }
         | Fault::ZoneLoss { .. }
@@ -75,25 +75,25 @@ pub(super) fn inject(
         | Fault::ClockDrift { .. }
         | Fault::ClockStep { .. }
         | Fault::BootClockBack { .. }
-        | Fault::RollingRestart => power::inject(world, fault_index, fault),
+        | Fault::RollingRestart => power::inject_power_process_or_clock_fault(world, fault_index, fault),
         Fault::FailedSync { .. }
         | Fault::DiskFull { .. }
         | Fault::DiskError { .. }
         | Fault::SlowDisk { .. }
         | Fault::BitFlip { .. }
         | Fault::OldSnapshot { .. }
-        | Fault::BackupRestored { .. } => disk::inject(world, fault_index, fault),
+        | Fault::BackupRestored { .. } => disk::inject_disk_fault(world, fault_index, fault),
         Fault::RegionLost { .. }
         | Fault::AddNode { .. }
         | Fault::RemoveNode { .. }
-        | Fault::ReplaceNode { .. } => membership::inject(world, fault_index, fault)?,
-        Fault::DrainNode { .. } | Fault::RetireNode { .. } => drain::inject(world, fault),
+        | Fault::ReplaceNode { .. } => membership::inject_membership_fault(world, fault_index, fault)?,
+        Fault::DrainNode { .. } | Fault::RetireNode { .. } => drain::inject_drain_fault(world, fault),
         Fault::RemovedNodeReturns { .. }
         | Fault::WipedNode { .. }
         | Fault::ClonedDisk { .. }
-        | Fault::WrongKey { .. } => fencing::inject(world, fault_index, fault)?,
-        Fault::Restore { region } => restore::inject(world, usize::from(*region)),
-        Fault::NodesMoved { nodes } => address_change::inject(world, nodes),
+        | Fault::WrongKey { .. } => fencing::inject_fencing_fault(world, fault_index, fault)?,
+        Fault::Restore { region } => restore::inject_backup_and_restore(world, usize::from(*region)),
+        Fault::NodesMoved { nodes } => address_change::inject_address_change(world, nodes),
         Fault::Duplicate { .. } | Fault::Reorder { .. } | Fault::Poison { .. } => None,
     })
 }
@@ -101,8 +101,8 @@ pub(super) fn inject(
 impl World {
     /// Reserves a node for the exclusive use of one fault. Returns `None` if the node is not running or is
     /// already reserved.
-    pub(super) fn claim_node(&mut self, id: NodeId) -> Option<Arc<SimNode>> {
+    pub(super) fn reserve_node_for_fault(&mut self, id: NodeId) -> Option<Arc<SimNode>> {
         let node = self.node(id).filter(|node| node.is_running())?;
-        self.claimed_nodes.insert(id).then_some(node)
+        self.nodes_reserved_by_faults.insert(id).then_some(node)
     }
 }

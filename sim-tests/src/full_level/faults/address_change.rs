@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::super::config::PORT;
+use super::super::config::INITIAL_GRPC_PORT;
 use super::super::node::SimNode;
 use super::super::world::World;
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
@@ -10,32 +10,38 @@ use crate::plan::NodeId;
 use crate::record::NodeState;
 use crate::run::RunError;
 
-pub(super) fn inject(world: &mut World, nodes: &[NodeId]) -> MaybeActiveFault {
-    let nodes: Vec<_> = nodes.iter().filter_map(|node| world.claim_node(*node)).collect();
+pub(super) fn inject_address_change(world: &mut World, nodes: &[NodeId]) -> MaybeActiveFault {
+    let nodes: Vec<_> = nodes.iter().filter_map(|node| world.reserve_node_for_fault(*node)).collect();
     nodes.iter().for_each(|node| node.request_shutdown());
-    if nodes.is_empty() { None } else { Some(Box::new(AddressChangeFault { nodes, has_moved: false })) }
+    if nodes.is_empty() {
+        None
+    } else {
+        Some(Box::new(AddressChangeFault { nodes, has_changed_addresses: false }))
+    }
 }
 
 struct AddressChangeFault {
     nodes: Vec<Arc<SimNode>>,
-    has_moved: bool,
+    has_changed_addresses: bool,
 }
 
 impl ActiveFault for AddressChangeFault {
     fn has_had_effect(&self, _: &World) -> bool {
-        self.has_moved
+        self.has_changed_addresses
     }
 
-    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
-        if !ending || self.nodes.iter().any(|node| node.is_running() && !self.has_moved) {
+    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+        if !ending || self.nodes.iter().any(|node| node.is_running() && !self.has_changed_addresses) {
             return Ok(FaultProgress::Active);
         }
-        if !self.has_moved {
-            self.has_moved = true;
+        if !self.has_changed_addresses {
+            self.has_changed_addresses = true;
             // Update all addresses before any node starts, so that each node's configuration has the new
             // addresses of the others.
-            let port = |node: &SimNode| PORT + u16::try_from(node.start_count()).unwrap_or(u16::MAX - PORT);
-            self.nodes.iter().for_each(|node| world.fault_layer.move_host(&node.name, port(node)));
+            let port = |node: &SimNode| {
+                INITIAL_GRPC_PORT + u16::try_from(node.start_count()).unwrap_or(u16::MAX - INITIAL_GRPC_PORT)
+            };
+            self.nodes.iter().for_each(|node| world.fault_layer.change_host_port(&node.name, port(node)));
             self.nodes.iter().for_each(|node| world.start_node(node));
             return Ok(FaultProgress::Active);
         }
@@ -43,7 +49,7 @@ impl ActiveFault for AddressChangeFault {
             return Ok(FaultProgress::Active);
         }
         for node in &self.nodes {
-            world.claimed_nodes.remove(&node.id);
+            world.nodes_reserved_by_faults.remove(&node.id);
         }
         Ok(FaultProgress::Finished)
     }

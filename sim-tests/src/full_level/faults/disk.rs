@@ -9,19 +9,19 @@ use sojourn_node::store::{Crash, Tree};
 
 use super::super::node::SimNode;
 use super::super::world::World;
-use super::active_fault::{MaybeActiveFault, SimpleFault};
+use super::active_fault::{CallbackFault, MaybeActiveFault};
 use super::power::inject_power_loss;
 use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, RunEvent};
 
-pub(super) fn inject(world: &mut World, fault_index: usize, fault: &Fault) -> MaybeActiveFault {
+pub(super) fn inject_disk_fault(world: &mut World, fault_index: usize, fault: &Fault) -> MaybeActiveFault {
     match fault {
         Fault::FailedSync { node } => {
             inject_disk_failure(world, *node, |node| node.disk.lock().fail_next_sync())
         }
         // A limit of zero keeps the disk from growing at all.
         Fault::DiskFull { node } => {
-            inject_disk_failure(world, *node, |node| node.disk.lock().set_bytes_max(Some(0)))
+            inject_disk_failure(world, *node, |node| node.disk.lock().set_capacity_bytes(Some(0)))
         }
         Fault::DiskError { node } => {
             inject_disk_failure(world, *node, |node| node.disk.lock().set_failing(true))
@@ -30,8 +30,8 @@ pub(super) fn inject(world: &mut World, fault_index: usize, fault: &Fault) -> Ma
             let node = world.node(*node)?;
             node.disk_latency.set_extra_latency_ms(*by_ms);
             let slow_node = node.clone();
-            Some(Box::new(SimpleFault {
-                has_had_effect: move |_: &World| slow_node.disk_latency.delayed_operations() > 0,
+            Some(Box::new(CallbackFault {
+                effect_check: move |_: &World| slow_node.disk_latency.delayed_operation_count() > 0,
                 on_end: move |_: &mut World| node.disk_latency.set_extra_latency_ms(0),
             }))
         }
@@ -44,19 +44,17 @@ pub(super) fn inject(world: &mut World, fault_index: usize, fault: &Fault) -> Ma
 
 /// Makes a node's disk fail by calling `fail`. When the fault ends, the node restarts with a working disk.
 fn inject_disk_failure(world: &mut World, node: NodeId, fail: impl Fn(&SimNode)) -> MaybeActiveFault {
-    let node = world.claim_node(node)?;
+    let node = world.reserve_node_for_fault(node)?;
     let errors_before = node.disk_error_count.load(Ordering::Relaxed);
     fail(&node);
     let failing_node = node.clone();
-    Some(Box::new(SimpleFault {
-        has_had_effect: move |_: &World| {
-            failing_node.disk_error_count.load(Ordering::Relaxed) > errors_before
-        },
+    Some(Box::new(CallbackFault {
+        effect_check: move |_: &World| failing_node.disk_error_count.load(Ordering::Relaxed) > errors_before,
         on_end: move |world: &mut World| {
             world.cut_power(&node, Crash::Clean);
             repair_disk(&node);
             world.start_node(&node);
-            world.claimed_nodes.remove(&node.id);
+            world.nodes_reserved_by_faults.remove(&node.id);
         },
     }))
 }
@@ -64,7 +62,7 @@ fn inject_disk_failure(world: &mut World, node: NodeId, fail: impl Fn(&SimNode))
 fn repair_disk(node: &SimNode) {
     let disk = node.disk.lock();
     disk.set_failing(false);
-    disk.set_bytes_max(None);
+    disk.set_capacity_bytes(None);
 }
 
 /// Cuts a node's power and flips one bit of a stored record. The node restarts when the fault ends.
@@ -72,7 +70,7 @@ fn inject_bit_flip(world: &mut World, fault_index: usize, node: NodeId) -> Maybe
     let records = world.node(node)?.disk.lock().keys(Tree::Records);
     let selector = (world.plan.seed as usize).wrapping_add(fault_index.wrapping_mul(7_919));
     let key = records.get(selector.checked_rem(records.len())?)?.clone();
-    let node: Arc<SimNode> = world.claim_node(node)?;
+    let node: Arc<SimNode> = world.reserve_node_for_fault(node)?;
     let power_loss = inject_power_loss(world, vec![node.clone()], Crash::Clean);
     node.disk.lock().flip_bit(Tree::Records, &key, selector);
     world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::OneRecord });
@@ -87,22 +85,22 @@ fn inject_disk_rollback(
     node: NodeId,
     preserved_tree: Option<Tree>,
 ) -> MaybeActiveFault {
-    let node = world.claim_node(node)?;
+    let node = world.reserve_node_for_fault(node)?;
     let backup = node.disk.lock().copy();
     let was_rolled_back = Rc::new(Cell::new(false));
-    let is_felt = was_rolled_back.clone();
-    Some(Box::new(SimpleFault {
-        has_had_effect: move |_: &World| is_felt.get(),
+    let rollback_flag = was_rolled_back.clone();
+    Some(Box::new(CallbackFault {
+        effect_check: move |_: &World| rollback_flag.get(),
         on_end: move |world: &mut World| {
             world.cut_power(&node, Crash::Clean);
             was_rolled_back.set(node.disk.lock().bytes() != backup.bytes());
             let restored = preserved_tree
-                .map_or_else(|| backup.copy(), |tree| backup.copy_with(tree, &node.disk.lock()));
+                .map_or_else(|| backup.copy(), |tree| backup.copy_with_tree_from(tree, &node.disk.lock()));
             *node.disk.lock() = restored;
-            let loss = DiskLoss::SinceBackup { fault: fault_index };
+            let loss = DiskLoss::SinceBackup { fault_index };
             world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss });
             world.start_node(&node);
-            world.claimed_nodes.remove(&node.id);
+            world.nodes_reserved_by_faults.remove(&node.id);
         },
     }))
 }

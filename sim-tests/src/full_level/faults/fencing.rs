@@ -9,16 +9,16 @@ use sojourn_node::store::{Crash, SimDisk};
 use super::super::node::{ProcessState, SimNode};
 use super::super::world::{ClusterKeyChoice, World};
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
-use super::membership::{NodeRemoval, replica_of};
+use super::membership::{NodeRemoval, replica_id_of_node};
 use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, NodeState, RunEvent};
 use crate::run::RunError;
 
 /// How long the cluster may take to reject a node that must not be a member. The timeout restarts while a
 /// network fault affects the node.
-const REJECTION_TIMEOUT_US: u64 = 20_000_000;
+const NODE_REJECTION_TIMEOUT_US: u64 = 20_000_000;
 
-pub(super) fn inject(
+pub(super) fn inject_fencing_fault(
     world: &mut World,
     _fault_index: usize,
     fault: &Fault,
@@ -34,26 +34,29 @@ pub(super) fn inject(
             })
         }
         Fault::WipedNode { node } => {
-            let Some(replica) = replica_of(world, *node) else { return Ok(None) };
-            let Some(node) = world.claim_node(*node) else { return Ok(None) };
+            let Some(replica) = replica_id_of_node(world, *node) else { return Ok(None) };
+            let Some(node) = world.reserve_node_for_fault(*node) else { return Ok(None) };
             world.cut_power(&node, Crash::Clean);
             *node.disk.lock() = SimDisk::new();
-            world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::All });
+            world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::WholeDisk });
             world.start_node(&node);
             let change = Change::SetState { replica, state: MemberState::Removed };
             let mut fencing_fault = FencingFault::new(
                 node,
-                RejectedNodeOutcome::Rejoin { removal: change, removal_sequence: None },
+                RejectedNodeOutcome::RejoinAsNewReplica {
+                    removal_change: change,
+                    removal_sequence_number: None,
+                },
             );
-            fencing_fault.timeout_start_us = Some(world.now_us());
+            fencing_fault.rejection_timeout_start_us = Some(world.now_us());
             Some(Box::new(fencing_fault))
         }
         Fault::ClonedDisk { node } => {
             let Some(original) = world.node(*node).filter(|node| node.is_running()) else { return Ok(None) };
             let disk = original.disk.lock().copy();
             let name = format!("{}-clone-{}", original.name, world.nodes().len());
-            let clone = world.add_node(name, original.region, disk, ClusterKeyChoice::Correct)?;
-            expect_rejection(world, clone)
+            let clone = world.add_node(name, original.region_index, disk, ClusterKeyChoice::ThisCluster)?;
+            expect_node_rejection(world, clone)
         }
         Fault::WrongKey { region } => {
             let region = usize::from(*region);
@@ -61,19 +64,20 @@ pub(super) fn inject(
                 return Ok(None);
             }
             let name = format!("{}-stranger-{}", world.region_name(region), world.nodes().len());
-            let foreign_node = world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::Foreign)?;
-            expect_rejection(world, foreign_node)
+            let foreign_node =
+                world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::OtherCluster)?;
+            expect_node_rejection(world, foreign_node)
         }
         _ => None,
     })
 }
 
 /// Returns a fault that checks that the cluster permanently rejects the newly added `node`.
-fn expect_rejection(world: &mut World, node: NodeId) -> MaybeActiveFault {
-    world.claimed_nodes.insert(node);
-    world.blackboard.state.lock().non_members.insert(node);
+fn expect_node_rejection(world: &mut World, node: NodeId) -> MaybeActiveFault {
+    world.nodes_reserved_by_faults.insert(node);
+    world.shared_state.progress.lock().non_member_nodes.insert(node);
     let mut fencing_fault = FencingFault::new(world.node(node)?, RejectedNodeOutcome::StayRemoved);
-    fencing_fault.timeout_start_us = Some(world.now_us());
+    fencing_fault.rejection_timeout_start_us = Some(world.now_us());
     Some(Box::new(fencing_fault))
 }
 
@@ -82,9 +86,9 @@ enum RejectedNodeOutcome {
     StayRemoved,
     /// An operator removes the node's old replica ID from the cluster, and the node then joins with a new
     /// replica ID.
-    Rejoin {
-        removal: Change,
-        removal_sequence: Option<u64>,
+    RejoinAsNewReplica {
+        removal_change: Change,
+        removal_sequence_number: Option<u64>,
     },
 }
 
@@ -97,51 +101,53 @@ struct FencingFault {
     pending_removal: Option<NodeRemoval>,
     /// The time from which `NODE_REJECTION_TIMEOUT_US` counts: when the node started, or when a network fault
     /// last affected it.
-    timeout_start_us: Option<u64>,
+    rejection_timeout_start_us: Option<u64>,
     was_rejected: bool,
-    was_admitted: bool,
-    outcome: RejectedNodeOutcome,
+    was_wrongly_admitted: bool,
+    outcome_after_rejection: RejectedNodeOutcome,
     is_rejoining: bool,
 }
 
 impl FencingFault {
-    fn new(node: Arc<SimNode>, outcome: RejectedNodeOutcome) -> Self {
+    fn new(node: Arc<SimNode>, outcome_after_rejection: RejectedNodeOutcome) -> Self {
         let pending_removal = None;
-        let timeout_start_us = None;
+        let rejection_timeout_start_us = None;
         Self {
             node,
             pending_removal,
-            timeout_start_us,
+            rejection_timeout_start_us,
             was_rejected: false,
-            was_admitted: false,
-            outcome,
+            was_wrongly_admitted: false,
+            outcome_after_rejection,
             is_rejoining: false,
         }
     }
 
-    fn restart_once_removed(&mut self, world: &mut World) {
+    fn restart_node_after_removal(&mut self, world: &mut World) {
         if let Some(removal) = &mut self.pending_removal
-            && removal.tick(world)
+            && removal.advance(world)
         {
             self.pending_removal = None;
-            world.blackboard.state.lock().non_members.insert(self.node.id);
+            world.shared_state.progress.lock().non_member_nodes.insert(self.node.id);
             self.node.set_state(NodeState::Removed);
-            world.recorder.record(RunEvent::DiskDataLost { node: self.node.id, loss: DiskLoss::All });
+            world.recorder.record(RunEvent::DiskDataLost { node: self.node.id, loss: DiskLoss::WholeDisk });
             world.start_node(&self.node);
-            self.timeout_start_us = Some(world.now_us());
+            self.rejection_timeout_start_us = Some(world.now_us());
         }
     }
 
     /// Performs the next step of rejoining: removes the node's old replica, and then restarts the node as a
     /// new member. Returns `true` once the node is ready.
     fn advance_rejoin(&mut self, world: &mut World) -> bool {
-        let RejectedNodeOutcome::Rejoin { removal, removal_sequence } = &mut self.outcome else {
+        let RejectedNodeOutcome::RejoinAsNewReplica { removal_change, removal_sequence_number } =
+            &mut self.outcome_after_rejection
+        else {
             return true;
         };
-        let removal = removal.clone();
-        let removal_sequence =
-            *removal_sequence.get_or_insert_with(|| world.blackboard.request_change(removal));
-        if world.blackboard.state.lock().changes_completed < removal_sequence {
+        let removal_change = removal_change.clone();
+        let removal_sequence_number = *removal_sequence_number
+            .get_or_insert_with(|| world.shared_state.request_membership_change(removal_change));
+        if world.shared_state.progress.lock().completed_membership_change_count < removal_sequence_number {
             return false;
         }
         if !self.is_rejoining {
@@ -158,48 +164,54 @@ impl ActiveFault for FencingFault {
         self.was_rejected
     }
 
-    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
-        self.restart_once_removed(world);
-        let Some(timeout_start_us) = self.timeout_start_us else { return Ok(FaultProgress::Active) };
+    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+        self.restart_node_after_removal(world);
+        let Some(timeout_start_us) = self.rejection_timeout_start_us else {
+            return Ok(FaultProgress::Active);
+        };
         if !self.was_rejected && !self.is_rejoining {
             self.was_rejected = matches!(self.node.process_state(), ProcessState::Failed(_));
         }
         // Once the removal of its old replica has been requested, the node may legitimately join at any time.
-        let may_join = matches!(self.outcome, RejectedNodeOutcome::Rejoin { removal_sequence: Some(_), .. });
+        let may_join = matches!(
+            self.outcome_after_rejection,
+            RejectedNodeOutcome::RejoinAsNewReplica { removal_sequence_number: Some(_), .. }
+        );
         let must_be_rejected = !self.was_rejected && !may_join;
-        let has_timed_out = world.now_us() > timeout_start_us + REJECTION_TIMEOUT_US;
+        let has_timed_out = world.now_us() > timeout_start_us + NODE_REJECTION_TIMEOUT_US;
         // A node with an old identity may serve until a peer rejects it. A wiped node has no replica ID, so
         // it must never serve.
-        let is_wiped =
-            matches!(self.outcome, RejectedNodeOutcome::Rejoin { .. }) && !self.is_rejoining && !may_join;
-        if is_wiped && !self.was_admitted && self.node.state() == NodeState::Up {
-            self.was_admitted = true;
+        let is_wiped = matches!(self.outcome_after_rejection, RejectedNodeOutcome::RejoinAsNewReplica { .. })
+            && !self.is_rejoining
+            && !may_join;
+        if is_wiped && !self.was_wrongly_admitted && self.node.state() == NodeState::Up {
+            self.was_wrongly_admitted = true;
             world.recorder.record(RunEvent::FencingFailed { node: self.node.id });
         }
-        if must_be_rejected && world.fault_layer.is_affected(self.node.host) {
+        if must_be_rejected && world.fault_layer.is_host_affected_by_fault(self.node.host) {
             // A network fault may be keeping the rejection from arriving, so restart the timeout.
-            self.timeout_start_us = Some(world.now_us());
+            self.rejection_timeout_start_us = Some(world.now_us());
         } else if must_be_rejected
             && has_timed_out
             && self.node.state() == NodeState::Up
-            && !self.was_admitted
+            && !self.was_wrongly_admitted
         {
-            self.was_admitted = true;
+            self.was_wrongly_admitted = true;
             world.recorder.record(RunEvent::FencingFailed { node: self.node.id });
         }
         let is_decided = !must_be_rejected || has_timed_out;
         if !ending || !is_decided {
             return Ok(FaultProgress::Active);
         }
-        if matches!(self.outcome, RejectedNodeOutcome::StayRemoved) {
+        if matches!(self.outcome_after_rejection, RejectedNodeOutcome::StayRemoved) {
             world.cut_power(&self.node, Crash::Clean);
             // Any writes that the node accepted before its rejection are lost.
-            world.recorder.record(RunEvent::DiskDataLost { node: self.node.id, loss: DiskLoss::All });
+            world.recorder.record(RunEvent::DiskDataLost { node: self.node.id, loss: DiskLoss::WholeDisk });
             self.node.set_state(NodeState::Removed);
         } else if !self.advance_rejoin(world) {
             return Ok(FaultProgress::Active);
         }
-        world.claimed_nodes.remove(&self.node.id);
+        world.nodes_reserved_by_faults.remove(&self.node.id);
         Ok(FaultProgress::Finished)
     }
 }

@@ -14,11 +14,11 @@ use crate::record::{DiskLoss, NodeState, RunEvent};
 use crate::run::RunError;
 
 /// How long a node may hand over its partitions before it is removed from the cluster.
-const DRAIN_US: u64 = 4_000_000;
+const DRAIN_DURATION_US: u64 = 4_000_000;
 /// How long a removed node may take to exit.
-const EXIT_TIMEOUT_US: u64 = 10_000_000;
+const REMOVED_NODE_EXIT_TIMEOUT_US: u64 = 10_000_000;
 
-pub(super) fn inject(
+pub(super) fn inject_membership_fault(
     world: &mut World,
     _fault_index: usize,
     fault: &Fault,
@@ -34,7 +34,7 @@ pub(super) fn inject(
         }
         Fault::RemoveNode { node } => {
             NodeRemoval::start(world, *node).map(|removal| -> Box<dyn ActiveFault> {
-                Box::new(RemoveNodeFault { removal, is_removed: false })
+                Box::new(RemoveNodeFault { removal, is_node_removed: false })
             })
         }
         Fault::ReplaceNode { node } => inject_node_replacement(world, *node),
@@ -46,7 +46,7 @@ pub(super) fn inject(
 /// Adds a node with an empty disk and a new name.
 fn add_empty_node(world: &mut World, region: usize) -> Result<NodeId, RunError> {
     let name = format!("{}-{}", world.region_name(region), world.nodes_in_region(region).len() + 1);
-    world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::Correct)
+    world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::ThisCluster)
 }
 
 struct AddNodesFault {
@@ -58,7 +58,7 @@ impl ActiveFault for AddNodesFault {
         self.added_nodes.iter().all(|id| world.node(*id).is_some_and(|node| node.state() == NodeState::Up))
     }
 
-    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
         Ok(if ending && self.has_had_effect(world) { FaultProgress::Finished } else { FaultProgress::Active })
     }
 }
@@ -72,43 +72,44 @@ pub(super) struct NodeRemoval {
 
 enum RemovalStep {
     /// Waiting for the membership change that starts the drain. The value is the change's sequence number.
-    Drain(u64),
+    AwaitingDrainCommit(u64),
     /// Giving the node time to hand over its partitions. The value is the end of that period, in
     /// microseconds.
-    Handover(u64),
+    AwaitingHandover(u64),
     /// Waiting for the membership change that removes the node. The value is the change's sequence number.
-    Removal(u64),
+    AwaitingRemovalCommit(u64),
     /// Waiting for the removed node to exit. The value is the deadline, in microseconds.
-    Exit(u64),
+    AwaitingExit(u64),
 }
 
 impl NodeRemoval {
     /// Starts removing a node from the cluster. Returns `None` if the node is not running, another fault has
     /// reserved it, or its region has no other ready node.
     pub(super) fn start(world: &mut World, node: NodeId) -> Option<Self> {
-        let (node, replica) = claim_removable_node(world, node)?;
+        let (node, replica) = reserve_removable_node(world, node)?;
         let change = Change::SetState { replica, state: MemberState::Draining };
-        let step = RemovalStep::Drain(world.blackboard.request_change(change));
+        let step = RemovalStep::AwaitingDrainCommit(world.shared_state.request_membership_change(change));
         Some(Self { node, replica, step })
     }
 
     /// Moves the removal to its next step if the current step is complete. Returns `true` once the node has
     /// been removed, and has either exited or missed its exit deadline.
-    pub(super) fn tick(&mut self, world: &mut World) -> bool {
+    pub(super) fn advance(&mut self, world: &mut World) -> bool {
         let now_us = world.now_us();
-        let changes_completed = world.blackboard.state.lock().changes_completed;
+        let changes_completed = world.shared_state.progress.lock().completed_membership_change_count;
         match self.step {
-            RemovalStep::Drain(change) if changes_completed >= change => {
-                self.step = RemovalStep::Handover(now_us + DRAIN_US)
+            RemovalStep::AwaitingDrainCommit(change) if changes_completed >= change => {
+                self.step = RemovalStep::AwaitingHandover(now_us + DRAIN_DURATION_US)
             }
-            RemovalStep::Handover(until_us) if now_us >= until_us => {
+            RemovalStep::AwaitingHandover(until_us) if now_us >= until_us => {
                 let change = Change::SetState { replica: self.replica, state: MemberState::Removed };
-                self.step = RemovalStep::Removal(world.blackboard.request_change(change));
+                self.step =
+                    RemovalStep::AwaitingRemovalCommit(world.shared_state.request_membership_change(change));
             }
-            RemovalStep::Removal(change) if changes_completed >= change => {
-                self.step = RemovalStep::Exit(now_us + EXIT_TIMEOUT_US)
+            RemovalStep::AwaitingRemovalCommit(change) if changes_completed >= change => {
+                self.step = RemovalStep::AwaitingExit(now_us + REMOVED_NODE_EXIT_TIMEOUT_US)
             }
-            RemovalStep::Exit(until_us) if now_us >= until_us || !self.node.is_running() => {
+            RemovalStep::AwaitingExit(until_us) if now_us >= until_us || !self.node.is_running() => {
                 return true;
             }
             _ => {}
@@ -119,63 +120,66 @@ impl NodeRemoval {
 
 /// Reserves a running node for a fault that will remove it, and returns the node and its replica ID. Returns
 /// `None` unless the region has another ready node that no fault has reserved.
-pub(super) fn claim_removable_node(world: &mut World, node: NodeId) -> Option<(Arc<SimNode>, ReplicaId)> {
-    let region = world.node(node)?.region;
+pub(super) fn reserve_removable_node(world: &mut World, node: NodeId) -> Option<(Arc<SimNode>, ReplicaId)> {
+    let region = world.node(node)?.region_index;
     let others = world.nodes_in_region(region).into_iter().filter(|other| {
-        other.id != node && other.state() == NodeState::Up && !world.claimed_nodes.contains(&other.id)
+        other.id != node
+            && other.state() == NodeState::Up
+            && !world.nodes_reserved_by_faults.contains(&other.id)
     });
     if others.count() == 0 {
         return None;
     }
-    let replica = replica_of(world, node)?;
-    Some((world.claim_node(node)?, replica))
+    let replica = replica_id_of_node(world, node)?;
+    Some((world.reserve_node_for_fault(node)?, replica))
 }
 
 /// Returns the replica ID in a node's latest status report.
-pub(super) fn replica_of(world: &World, node: NodeId) -> Option<ReplicaId> {
-    let replica = world.blackboard.state.lock().reports.get(&node)?.replica_id;
+pub(super) fn replica_id_of_node(world: &World, node: NodeId) -> Option<ReplicaId> {
+    let replica = world.shared_state.progress.lock().status_reports_by_node.get(&node)?.replica_id;
     u16::try_from(replica).ok().filter(|replica| *replica > 0).map(ReplicaId)
 }
 
 struct RemoveNodeFault {
     removal: NodeRemoval,
-    is_removed: bool,
+    is_node_removed: bool,
 }
 
 impl ActiveFault for RemoveNodeFault {
     fn has_had_effect(&self, _: &World) -> bool {
-        self.is_removed
+        self.is_node_removed
     }
 
-    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
-        if !self.is_removed && self.removal.tick(world) {
-            self.is_removed = true;
+    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+        if !self.is_node_removed && self.removal.advance(world) {
+            self.is_node_removed = true;
             let node = self.removal.node.clone();
             world.cut_power(&node, Crash::Clean);
-            world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::All });
+            world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::WholeDisk });
             node.set_state(NodeState::Removed);
-            world.claimed_nodes.remove(&node.id);
+            world.nodes_reserved_by_faults.remove(&node.id);
         }
-        Ok(if ending && self.is_removed { FaultProgress::Finished } else { FaultProgress::Active })
+        Ok(if ending && self.is_node_removed { FaultProgress::Finished } else { FaultProgress::Active })
     }
 }
 
 /// Wipes a node's disk and requests its removal. When the fault ends, the node rejoins under the same name.
 fn inject_node_replacement(world: &mut World, node: NodeId) -> MaybeActiveFault {
-    let (node, replica) = claim_removable_node(world, node)?;
+    let (node, replica) = reserve_removable_node(world, node)?;
     world.cut_power(&node, Crash::Clean);
     *node.disk.lock() = SimDisk::new();
-    world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::All });
-    let removal_sequence =
-        world.blackboard.request_change(Change::SetState { replica, state: MemberState::Removed });
-    Some(Box::new(ReplaceNodeFault { node, removal_sequence, is_started: false }))
+    world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::WholeDisk });
+    let removal_sequence_number = world
+        .shared_state
+        .request_membership_change(Change::SetState { replica, state: MemberState::Removed });
+    Some(Box::new(ReplaceNodeFault { node, removal_sequence_number, is_replacement_started: false }))
 }
 
 struct ReplaceNodeFault {
     node: Arc<SimNode>,
     /// The sequence number of the membership change that removes the node's old replica.
-    removal_sequence: u64,
-    is_started: bool,
+    removal_sequence_number: u64,
+    is_replacement_started: bool,
 }
 
 impl ActiveFault for ReplaceNodeFault {
@@ -183,16 +187,17 @@ impl ActiveFault for ReplaceNodeFault {
         true
     }
 
-    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
-        if self.is_started && self.node.state() == NodeState::Up {
-            world.claimed_nodes.remove(&self.node.id);
+    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+        if self.is_replacement_started && self.node.state() == NodeState::Up {
+            world.nodes_reserved_by_faults.remove(&self.node.id);
             return Ok(FaultProgress::Finished);
         }
         if ending
-            && !self.is_started
-            && world.blackboard.state.lock().changes_completed >= self.removal_sequence
+            && !self.is_replacement_started
+            && world.shared_state.progress.lock().completed_membership_change_count
+                >= self.removal_sequence_number
         {
-            self.is_started = true;
+            self.is_replacement_started = true;
             world.start_node(&self.node);
         }
         Ok(FaultProgress::Active)
@@ -201,46 +206,47 @@ impl ActiveFault for ReplaceNodeFault {
 
 /// Destroys all nodes and disks of a region. This requires at least three regions and a healthy cluster, so
 /// that a majority of the voters survives.
-fn inject_region_loss(world: &mut World, region: usize) -> MaybeActiveFault {
-    let lost_nodes: Vec<_> = world.nodes_in_region(region);
+fn inject_region_loss(world: &mut World, region_index: usize) -> MaybeActiveFault {
+    let lost_nodes: Vec<_> = world.nodes_in_region(region_index);
     let lost_nodes: Vec<_> =
         lost_nodes.into_iter().filter(|node| node.state() != NodeState::Removed).collect();
     let regions = world.plan.shape.regions.len();
     let others_up = world
-        .members()
+        .member_nodes()
         .iter()
-        .filter(|node| node.region != region)
-        .all(|node| node.state() == NodeState::Up && !world.claimed_nodes.contains(&node.id));
+        .filter(|node| node.region_index != region_index)
+        .all(|node| node.state() == NodeState::Up && !world.nodes_reserved_by_faults.contains(&node.id));
     let is_region_intact =
-        lost_nodes.iter().all(|node| node.is_running() && !world.claimed_nodes.contains(&node.id));
+        lost_nodes.iter().all(|node| node.is_running() && !world.nodes_reserved_by_faults.contains(&node.id));
     if regions < 3 || lost_nodes.is_empty() || !is_region_intact || !others_up {
         return None;
     }
-    let replicas: Option<Vec<_>> = lost_nodes.iter().map(|node| replica_of(world, node.id)).collect();
-    let replicas = replicas?;
+    let lost_replicas: Option<Vec<_>> =
+        lost_nodes.iter().map(|node| replica_id_of_node(world, node.id)).collect();
+    let lost_replicas = lost_replicas?;
     for node in &lost_nodes {
-        world.claimed_nodes.insert(node.id);
+        world.nodes_reserved_by_faults.insert(node.id);
         world.cut_power(node, Crash::Clean);
-        world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::All });
+        world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::WholeDisk });
     }
     Some(Box::new(RegionLostFault {
         lost_nodes,
-        replicas,
-        region,
-        removal_sequence: None,
-        replacements: None,
+        lost_replicas,
+        region_index,
+        last_removal_sequence_number: None,
+        replacement_nodes: None,
     }))
 }
 
 /// A destroyed region. When the fault ends, its nodes are removed and replaced with empty ones.
 struct RegionLostFault {
     lost_nodes: Vec<Arc<SimNode>>,
-    replicas: Vec<ReplicaId>,
-    region: usize,
+    lost_replicas: Vec<ReplicaId>,
+    region_index: usize,
     /// The sequence number of the last membership change that removes a lost node. It is `None` until the
     /// removals have been requested.
-    removal_sequence: Option<u64>,
-    replacements: Option<AddNodesFault>,
+    last_removal_sequence_number: Option<u64>,
+    replacement_nodes: Option<AddNodesFault>,
 }
 
 impl ActiveFault for RegionLostFault {
@@ -248,28 +254,29 @@ impl ActiveFault for RegionLostFault {
         true
     }
 
-    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
-        if let Some(joining) = &mut self.replacements {
-            return joining.tick(world, ending);
+    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+        if let Some(joining) = &mut self.replacement_nodes {
+            return joining.advance(world, ending);
         }
         if !ending {
             return Ok(FaultProgress::Active);
         }
-        let Some(removal_sequence) = self.removal_sequence else {
-            for replica in &self.replicas {
+        let Some(removal_sequence) = self.last_removal_sequence_number else {
+            for replica in &self.lost_replicas {
                 let change = Change::SetState { replica: *replica, state: MemberState::Removed };
-                self.removal_sequence = Some(world.blackboard.request_change(change));
+                self.last_removal_sequence_number =
+                    Some(world.shared_state.request_membership_change(change));
             }
             return Ok(FaultProgress::Active);
         };
-        if world.blackboard.state.lock().changes_completed >= removal_sequence {
+        if world.shared_state.progress.lock().completed_membership_change_count >= removal_sequence {
             for node in &self.lost_nodes {
                 node.set_state(NodeState::Removed);
-                world.claimed_nodes.remove(&node.id);
+                world.nodes_reserved_by_faults.remove(&node.id);
             }
             let added: Result<_, _> =
-                self.lost_nodes.iter().map(|_| add_empty_node(world, self.region)).collect();
-            self.replacements = Some(AddNodesFault { added_nodes: added? });
+                self.lost_nodes.iter().map(|_| add_empty_node(world, self.region_index)).collect();
+            self.replacement_nodes = Some(AddNodesFault { added_nodes: added? });
         }
         Ok(FaultProgress::Active)
     }

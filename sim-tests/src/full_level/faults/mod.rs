@@ -20,18 +20,18 @@ use crate::run::RunError;
 
 /// Starts, advances and ends the plan's faults as simulated time passes.
 pub(super) struct FaultScheduler {
-    pending: VecDeque<(usize, PlannedFault)>,
-    active: Vec<RunningFault>,
+    pending_faults: VecDeque<(usize, PlannedFault)>,
+    running_faults: Vec<RunningFault>,
 }
 
 struct RunningFault {
     fault_index: usize,
     class: FaultClass,
-    end_us: u64,
-    is_observed: bool,
+    ends_at_us: u64,
+    is_effect_recorded: bool,
     /// Whether the fault's planned duration has elapsed. The fault may still need more simulation steps to
     /// clean up.
-    is_ending: bool,
+    has_duration_elapsed: bool,
     handler: Box<dyn ActiveFault>,
 }
 
@@ -39,73 +39,77 @@ impl FaultScheduler {
     pub(super) fn new(plan: &Plan) -> Self {
         let mut planned: Vec<_> = plan.faults.iter().cloned().enumerate().collect();
         planned.sort_by_key(|(fault_index, planned)| (planned.at_ms, *fault_index));
-        Self { pending: planned.into(), active: Vec::new() }
+        Self { pending_faults: planned.into(), running_faults: Vec::new() }
     }
 
     /// Starts the faults that are due, records their effects, and advances or ends the active ones. The
     /// plan's times count from `chaos_start_us`.
-    pub(super) fn tick(&mut self, world: &mut World, chaos_start_us: u64) -> Result<(), RunError> {
+    pub(super) fn advance_faults(&mut self, world: &mut World, chaos_start_us: u64) -> Result<(), RunError> {
         let now_us = world.now_us();
         while let Some((_, next)) =
-            self.pending.front().filter(|(_, next)| chaos_start_us + next.at_ms * 1_000 <= now_us)
+            self.pending_faults.front().filter(|(_, next)| chaos_start_us + next.at_ms * 1_000 <= now_us)
         {
-            let end_us = chaos_start_us + (next.at_ms + next.lasts_ms) * 1_000;
-            let Some((fault_index, planned)) = self.pending.pop_front() else { break };
-            if let Some(handler) = active_fault::inject(world, fault_index, &planned.fault)? {
+            let ends_at_us = chaos_start_us + (next.at_ms + next.lasts_ms) * 1_000;
+            let Some((fault_index, planned)) = self.pending_faults.pop_front() else { break };
+            if let Some(handler) = active_fault::inject_fault(world, fault_index, &planned.fault)? {
                 let class = planned.fault.class();
-                world.recorder.record(RunEvent::FaultStarted { fault: fault_index, class });
-                let is_observed = false;
-                let is_ending = false;
-                self.active.push(RunningFault {
+                world.recorder.record(RunEvent::FaultStarted { fault_index, class });
+                let is_effect_recorded = false;
+                let has_duration_elapsed = false;
+                self.running_faults.push(RunningFault {
                     fault_index,
                     class,
-                    end_us,
-                    is_observed,
-                    is_ending,
+                    ends_at_us,
+                    is_effect_recorded,
+                    has_duration_elapsed,
                     handler,
                 });
             }
         }
-        let observed_faults = world.fault_layer.take_observed_faults();
-        for running in &mut self.active {
-            if !running.is_observed
+        let observed_faults = world.fault_layer.take_effective_fault_indexes();
+        for running in &mut self.running_faults {
+            if !running.is_effect_recorded
                 && (observed_faults.contains(&running.fault_index) || running.handler.has_had_effect(world))
             {
-                running.is_observed = true;
-                world
-                    .recorder
-                    .record(RunEvent::FaultObserved { fault: running.fault_index, class: running.class });
+                running.is_effect_recorded = true;
+                world.recorder.record(RunEvent::FaultTookEffect {
+                    fault_index: running.fault_index,
+                    class: running.class,
+                });
             }
-            running.is_ending |= running.end_us <= now_us;
+            running.has_duration_elapsed |= running.ends_at_us <= now_us;
         }
         let mut still_active = Vec::new();
-        for mut running in std::mem::take(&mut self.active) {
-            if running.handler.tick(world, running.is_ending)? == FaultProgress::Active {
+        for mut running in std::mem::take(&mut self.running_faults) {
+            if running.handler.advance(world, running.has_duration_elapsed)? == FaultProgress::Active {
                 still_active.push(running);
                 continue;
             }
             // Some faults, such as a restore, take effect only in their final step.
-            if !running.is_observed && running.handler.has_had_effect(world) {
-                world
-                    .recorder
-                    .record(RunEvent::FaultObserved { fault: running.fault_index, class: running.class });
+            if !running.is_effect_recorded && running.handler.has_had_effect(world) {
+                world.recorder.record(RunEvent::FaultTookEffect {
+                    fault_index: running.fault_index,
+                    class: running.class,
+                });
             }
             world.fault_layer.clear_fault(running.fault_index);
-            world.recorder.record(RunEvent::FaultEnded { fault: running.fault_index, class: running.class });
+            world
+                .recorder
+                .record(RunEvent::FaultEnded { fault_index: running.fault_index, class: running.class });
         }
-        self.active = still_active;
+        self.running_faults = still_active;
         world.restart_failed_nodes();
         Ok(())
     }
 
     /// Makes all active faults begin to end, and cancels the faults that have not started.
-    pub(super) fn end_all(&mut self, world: &World) {
-        self.pending.clear();
-        self.active.iter_mut().for_each(|running| running.end_us = world.now_us());
+    pub(super) fn end_all_faults(&mut self, world: &World) {
+        self.pending_faults.clear();
+        self.running_faults.iter_mut().for_each(|running| running.ends_at_us = world.now_us());
     }
 
     /// Returns whether all started faults have ended.
-    pub(super) fn have_all_ended(&self) -> bool {
-        self.active.is_empty()
+    pub(super) fn have_all_faults_ended(&self) -> bool {
+        self.running_faults.is_empty()
     }
 }

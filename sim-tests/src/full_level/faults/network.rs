@@ -1,11 +1,11 @@
 //! Network faults: partitions, packet loss, delays, connection resets and overload.
 
 use super::super::world::World;
-use super::active_fault::{MaybeActiveFault, SimpleFault};
+use super::active_fault::{CallbackFault, MaybeActiveFault};
 use crate::env::{DirectedLink, HostId, LinkEffect};
-use crate::plan::{Fault, NodeId, PartitionMode};
+use crate::plan::{Fault, NetworkPartitionMode, NodeId};
 
-pub(super) fn inject(world: &mut World, fault_index: usize, fault: &Fault) -> MaybeActiveFault {
+pub(super) fn inject_network_fault(world: &mut World, fault_index: usize, fault: &Fault) -> MaybeActiveFault {
     match fault {
         Fault::RegionCut { region, cut } => {
             let region = usize::from(*region);
@@ -19,30 +19,30 @@ pub(super) fn inject(world: &mut World, fault_index: usize, fault: &Fault) -> Ma
             )
         }
         Fault::Partition { left, cut } => {
-            let (left, right) = split_hosts(world, left, &[]);
+            let (left, right) = split_hosts_into_sides(world, left, &[]);
             inject_link_effect(world, fault_index, &links_between(&left, &right), to_link_effect(*cut))
         }
         Fault::Bridge { node, left } => {
-            let (left, right) = split_hosts(world, left, &[*node]);
+            let (left, right) = split_hosts_into_sides(world, left, &[*node]);
             inject_link_effect(world, fault_index, &links_between(&left, &right), LinkEffect::Drop)
         }
         Fault::OneWay { from, to } => {
             inject_link_effect(world, fault_index, &one_way_link(world, *from, *to)?, LinkEffect::Drop)
         }
         Fault::Clog { from, to } => {
-            inject_link_effect(world, fault_index, &one_way_link(world, *from, *to)?, LinkEffect::Hold)
+            inject_link_effect(world, fault_index, &one_way_link(world, *from, *to)?, LinkEffect::HoldBack)
         }
         Fault::Loss { permille } => {
             world.fault_layer.set_packet_loss(fault_index, *permille);
-            passive_fault()
+            fault_layer_placeholder()
         }
-        Fault::Delay { extra_ms } => inject_delay(world, fault_index, *extra_ms),
+        Fault::Delay { extra_ms } => inject_cross_region_delay(world, fault_index, *extra_ms),
         Fault::Reset { a, b } => {
             let a = world.node(*a)?.host;
             let b = world.node(*b)?.host;
             let hit = world.fault_layer.reset_connections(a, b);
-            hit.then_some(Box::new(SimpleFault {
-                has_had_effect: |_: &World| true,
+            hit.then_some(Box::new(CallbackFault {
+                effect_check: |_: &World| true,
                 on_end: |_: &mut World| {},
             }))
         }
@@ -51,32 +51,32 @@ pub(super) fn inject(world: &mut World, fault_index: usize, fault: &Fault) -> Ma
     }
 }
 
-fn inject_delay(world: &mut World, fault_index: usize, extra_ms: u64) -> MaybeActiveFault {
+fn inject_cross_region_delay(world: &mut World, fault_index: usize, extra_ms: u64) -> MaybeActiveFault {
     let hosts = world.hosts_with_regions();
     let links = hosts.iter().flat_map(|(a, region_a)| {
         let remote_hosts = hosts.iter().filter(move |(_, region_b)| region_b != region_a);
         remote_hosts.map(move |(b, _)| (*a, *b))
     });
-    world.fault_layer.add_effect(fault_index, &links.collect::<Vec<_>>(), LinkEffect::Delay);
+    world.fault_layer.add_link_effect(fault_index, &links.collect::<Vec<_>>(), LinkEffect::Delay);
     world.set_extra_wan_latency_ms(extra_ms);
-    Some(Box::new(SimpleFault {
-        has_had_effect: |_: &World| false,
+    Some(Box::new(CallbackFault {
+        effect_check: |_: &World| false,
         on_end: |world: &mut World| world.set_extra_wan_latency_ms(0),
     }))
 }
 
 fn inject_overload(world: &mut World, region: usize) -> MaybeActiveFault {
-    if world.blackboard.overloaded_region.borrow().is_some() {
+    if world.shared_state.overloaded_region.borrow().is_some() {
         return None;
     }
-    let successes_before = world.blackboard.state.lock().load_success_count;
-    world.blackboard.overloaded_region.send_replace(Some(region));
-    Some(Box::new(SimpleFault {
-        has_had_effect: move |world: &World| {
-            world.blackboard.state.lock().load_success_count > successes_before
+    let successes_before = world.shared_state.progress.lock().successful_load_request_count;
+    world.shared_state.overloaded_region.send_replace(Some(region));
+    Some(Box::new(CallbackFault {
+        effect_check: move |world: &World| {
+            world.shared_state.progress.lock().successful_load_request_count > successes_before
         },
         on_end: |world: &mut World| {
-            world.blackboard.overloaded_region.send_replace(None);
+            world.shared_state.overloaded_region.send_replace(None);
         },
     }))
 }
@@ -90,20 +90,20 @@ fn inject_link_effect(
     if links.is_empty() {
         return None;
     }
-    world.fault_layer.add_effect(fault_index, links, effect);
-    passive_fault()
+    world.fault_layer.add_link_effect(fault_index, links, effect);
+    fault_layer_placeholder()
 }
 
 /// Returns a placeholder for a fault that the `NetworkFaultLayer` implements. That layer reports when the
 /// fault affects a message, and the `FaultScheduler` clears the fault when it ends.
-fn passive_fault() -> MaybeActiveFault {
-    Some(Box::new(SimpleFault { has_had_effect: |_: &World| false, on_end: |_: &mut World| {} }))
+fn fault_layer_placeholder() -> MaybeActiveFault {
+    Some(Box::new(CallbackFault { effect_check: |_: &World| false, on_end: |_: &mut World| {} }))
 }
 
-fn to_link_effect(mode: PartitionMode) -> LinkEffect {
+fn to_link_effect(mode: NetworkPartitionMode) -> LinkEffect {
     match mode {
-        PartitionMode::Drop => LinkEffect::Drop,
-        PartitionMode::Hold => LinkEffect::Hold,
+        NetworkPartitionMode::Drop => LinkEffect::Drop,
+        NetworkPartitionMode::Hold => LinkEffect::HoldBack,
     }
 }
 
@@ -113,7 +113,7 @@ fn host_ids(hosts_with_regions: &[(HostId, usize)]) -> Vec<HostId> {
 
 /// Returns the hosts on the two sides of a network partition: those of the nodes in `left`, and those of all
 /// other nodes. The nodes in `excluded` are on neither side.
-fn split_hosts(world: &World, left: &[NodeId], excluded: &[NodeId]) -> (Vec<HostId>, Vec<HostId>) {
+fn split_hosts_into_sides(world: &World, left: &[NodeId], excluded: &[NodeId]) -> (Vec<HostId>, Vec<HostId>) {
     let nodes = world.nodes();
     let (left, right): (Vec<_>, Vec<_>) =
         nodes.iter().filter(|node| !excluded.contains(&node.id)).partition(|node| left.contains(&node.id));

@@ -6,7 +6,7 @@ use sojourn_node::store::Crash;
 
 use super::super::node::{ProcessState, SimNode};
 use super::super::world::World;
-use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault, SimpleFault};
+use super::active_fault::{ActiveFault, CallbackFault, FaultProgress, MaybeActiveFault};
 use super::network::links_between;
 use crate::env::LinkEffect;
 use crate::plan::{Fault, NodeId};
@@ -15,28 +15,34 @@ use crate::run::RunError;
 
 /// How long a rolling restart waits for one node to stop and become ready again, before it continues with the
 /// next node.
-const RESTART_TIMEOUT_US: u64 = 30_000_000;
+const NODE_RESTART_TIMEOUT_US: u64 = 30_000_000;
 
-pub(super) fn inject(world: &mut World, fault_index: usize, fault: &Fault) -> MaybeActiveFault {
+pub(super) fn inject_power_process_or_clock_fault(
+    world: &mut World,
+    fault_index: usize,
+    fault: &Fault,
+) -> MaybeActiveFault {
     match fault {
         Fault::PowerLoss { node, torn } => {
             let seed = world.plan.seed.wrapping_add(fault_index as u64);
             let crash = if *torn { Crash::Torn { seed } } else { Crash::Clean };
-            let node = world.claim_node(*node)?;
+            let node = world.reserve_node_for_fault(*node)?;
             inject_power_loss(world, vec![node], crash)
         }
         Fault::LongOutage { node } => {
-            let node = world.claim_node(*node)?;
+            let node = world.reserve_node_for_fault(*node)?;
             inject_power_loss(world, vec![node], Crash::Clean)
         }
         Fault::RegionPowerLoss { region } => {
             let region_nodes = world.nodes_in_region(usize::from(*region));
-            let claimed: Vec<_> = region_nodes.iter().filter_map(|node| world.claim_node(node.id)).collect();
+            let claimed: Vec<_> =
+                region_nodes.iter().filter_map(|node| world.reserve_node_for_fault(node.id)).collect();
             if claimed.is_empty() { None } else { inject_power_loss(world, claimed, Crash::Clean) }
         }
         Fault::ZoneLoss { node } => {
             let zone = world.plan.shape.nodes_in_same_zone(*node);
-            let claimed: Vec<_> = zone.into_iter().filter_map(|node| world.claim_node(node)).collect();
+            let claimed: Vec<_> =
+                zone.into_iter().filter_map(|node| world.reserve_node_for_fault(node)).collect();
             if claimed.is_empty() { None } else { inject_power_loss(world, claimed, Crash::Clean) }
         }
         Fault::Pause { node } => inject_pause(world, fault_index, *node),
@@ -44,33 +50,33 @@ pub(super) fn inject(world: &mut World, fault_index: usize, fault: &Fault) -> Ma
             let node = world.node(*node)?;
             node.clock.set_drift_ppm(*ppm);
             let skewed_node = node.clone();
-            Some(Box::new(SimpleFault {
-                has_had_effect: move |_: &World| {
-                    skewed_node.clock.was_read()
-                        && skewed_node.clock.offset_ms() != skewed_node.planned_offset_ms
+            Some(Box::new(CallbackFault {
+                effect_check: move |_: &World| {
+                    skewed_node.clock.was_read_since_change()
+                        && skewed_node.clock.offset_ms() != skewed_node.planned_clock_offset_ms
                 },
-                on_end: move |_: &mut World| node.clock.set_offset_ms(node.planned_offset_ms),
+                on_end: move |_: &mut World| node.clock.set_offset_ms(node.planned_clock_offset_ms),
             }))
         }
         Fault::ClockStep { node, by_ms } => inject_clock_step(world, *node, *by_ms),
         Fault::BootClockBack { node, by_ms } => {
-            let node = world.claim_node(*node)?;
+            let node = world.reserve_node_for_fault(*node)?;
             world.cut_power(&node, Crash::Clean);
-            node.clock.step(i64::try_from(*by_ms).map_or(0, |by_ms| -by_ms));
+            node.clock.shift_wall_clock(i64::try_from(*by_ms).map_or(0, |by_ms| -by_ms));
             world.start_node(&node);
             let skewed_node = node.clone();
-            Some(Box::new(SimpleFault {
-                has_had_effect: move |_: &World| skewed_node.clock.was_read(),
+            Some(Box::new(CallbackFault {
+                effect_check: move |_: &World| skewed_node.clock.was_read_since_change(),
                 on_end: move |world: &mut World| {
-                    node.clock.set_offset_ms(node.planned_offset_ms);
-                    world.claimed_nodes.remove(&node.id);
+                    node.clock.set_offset_ms(node.planned_clock_offset_ms);
+                    world.nodes_reserved_by_faults.remove(&node.id);
                 },
             }))
         }
         Fault::RollingRestart => Some(Box::new(RollingRestartFault {
-            remaining_nodes: world.members().iter().map(|node| node.id).collect(),
+            remaining_nodes: world.member_nodes().iter().map(|node| node.id).collect(),
             current_restart: None,
-            restarted_count: 0,
+            restarted_node_count: 0,
         })),
         _ => None,
     }
@@ -78,11 +84,11 @@ pub(super) fn inject(world: &mut World, fault_index: usize, fault: &Fault) -> Ma
 
 fn inject_clock_step(world: &World, node: NodeId, by_ms: i64) -> MaybeActiveFault {
     let node = world.node(node)?;
-    node.clock.step(by_ms);
+    node.clock.shift_wall_clock(by_ms);
     let skewed_node = node.clone();
-    Some(Box::new(SimpleFault {
-        has_had_effect: move |_: &World| skewed_node.clock.was_read(),
-        on_end: move |_: &mut World| node.clock.set_offset_ms(node.planned_offset_ms),
+    Some(Box::new(CallbackFault {
+        effect_check: move |_: &World| skewed_node.clock.was_read_since_change(),
+        on_end: move |_: &mut World| node.clock.set_offset_ms(node.planned_clock_offset_ms),
     }))
 }
 
@@ -94,30 +100,34 @@ pub(super) fn inject_power_loss(
     crash: Crash,
 ) -> MaybeActiveFault {
     nodes.iter().for_each(|node| world.cut_power(node, crash));
-    Some(Box::new(SimpleFault {
-        has_had_effect: |_: &World| true,
+    Some(Box::new(CallbackFault {
+        effect_check: |_: &World| true,
         on_end: move |world: &mut World| {
             for node in &nodes {
                 world.start_node(node);
-                world.claimed_nodes.remove(&node.id);
+                world.nodes_reserved_by_faults.remove(&node.id);
             }
         },
     }))
 }
 
 fn inject_pause(world: &mut World, fault_index: usize, node: NodeId) -> MaybeActiveFault {
-    let node = world.claim_node(node)?;
+    let node = world.reserve_node_for_fault(node)?;
     let others: Vec<_> = world.all_hosts().into_iter().filter(|host| *host != node.host).collect();
-    world.fault_layer.add_effect(fault_index, &links_between(&[node.host], &others), LinkEffect::Hold);
+    world.fault_layer.add_link_effect(
+        fault_index,
+        &links_between(&[node.host], &others),
+        LinkEffect::HoldBack,
+    );
     node.freezer.set_frozen(true);
     node.set_state(NodeState::Paused);
     let frozen = node.clone();
-    Some(Box::new(SimpleFault {
-        has_had_effect: move |_: &World| frozen.freezer.has_blocked_task(),
+    Some(Box::new(CallbackFault {
+        effect_check: move |_: &World| frozen.freezer.was_any_task_blocked(),
         on_end: move |world: &mut World| {
             node.freezer.set_frozen(false);
             node.set_state(NodeState::Unready);
-            world.claimed_nodes.remove(&node.id);
+            world.nodes_reserved_by_faults.remove(&node.id);
         },
     }))
 }
@@ -128,36 +138,38 @@ struct RollingRestartFault {
     /// The restart in progress: the node, its `start_count` before the restart, and the time of the shutdown
     /// request in microseconds.
     current_restart: Option<(Arc<SimNode>, u32, u64)>,
-    restarted_count: u32,
+    restarted_node_count: u32,
 }
 
 impl ActiveFault for RollingRestartFault {
     fn has_had_effect(&self, _: &World) -> bool {
-        self.restarted_count > 0
+        self.restarted_node_count > 0
     }
 
-    fn tick(&mut self, world: &mut World, _: bool) -> Result<FaultProgress, RunError> {
+    fn advance(&mut self, world: &mut World, _: bool) -> Result<FaultProgress, RunError> {
         let Some((node, start_count, since_us)) = self.current_restart.take() else {
             if self.remaining_nodes.is_empty() {
                 return Ok(FaultProgress::Finished);
             }
             let next = self.remaining_nodes.remove(0);
-            if let Some(node) = world.claim_node(next).filter(|node| node.state() != NodeState::Removed) {
+            if let Some(node) =
+                world.reserve_node_for_fault(next).filter(|node| node.state() != NodeState::Removed)
+            {
                 node.request_shutdown();
                 self.current_restart = Some((node.clone(), node.start_count(), world.now_us()));
             }
             return Ok(FaultProgress::Active);
         };
-        let has_timed_out = world.now_us() > since_us + RESTART_TIMEOUT_US;
+        let has_timed_out = world.now_us() > since_us + NODE_RESTART_TIMEOUT_US;
         if node.start_count() == start_count
             && (node.process_state() != ProcessState::Running || has_timed_out)
         {
             world.start_node(&node);
-            self.restarted_count += 1;
+            self.restarted_node_count += 1;
         }
         let is_ready_again = node.start_count() > start_count && node.state() == NodeState::Up;
         if is_ready_again || has_timed_out {
-            world.claimed_nodes.remove(&node.id);
+            world.nodes_reserved_by_faults.remove(&node.id);
         } else {
             self.current_restart = Some((node, start_count, since_us));
         }

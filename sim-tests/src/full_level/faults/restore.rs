@@ -5,25 +5,25 @@ use super::super::world::World;
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
 use crate::run::RunError;
 
-pub(super) fn inject(world: &World, region: usize) -> MaybeActiveFault {
-    let is_idle = matches!(*world.blackboard.backup_step.borrow(), BackupStep::Idle { .. });
+pub(super) fn inject_backup_and_restore(world: &World, region: usize) -> MaybeActiveFault {
+    let is_idle = matches!(*world.shared_state.backup_step.borrow(), BackupStep::Idle { .. });
     is_idle.then(|| {
-        world.blackboard.backup_step.send_replace(BackupStep::Create { region });
-        Box::new(RestoreFault) as Box<dyn ActiveFault>
+        world.shared_state.backup_step.send_replace(BackupStep::Create { region });
+        Box::new(BackupAndRestoreFault) as Box<dyn ActiveFault>
     })
 }
 
-struct RestoreFault;
+struct BackupAndRestoreFault;
 
-impl ActiveFault for RestoreFault {
+impl ActiveFault for BackupAndRestoreFault {
     fn has_had_effect(&self, world: &World) -> bool {
-        matches!(*world.blackboard.backup_step.borrow(), BackupStep::Idle { records } if records > 0)
+        matches!(*world.shared_state.backup_step.borrow(), BackupStep::Idle { imported_record_count } if imported_record_count > 0)
     }
 
-    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
-        let step = *world.blackboard.backup_step.borrow();
+    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+        let step = *world.shared_state.backup_step.borrow();
         if ending && let BackupStep::Create { region } = step {
-            world.blackboard.backup_step.send_replace(BackupStep::Restore { region });
+            world.shared_state.backup_step.send_replace(BackupStep::Restore { region });
         }
         Ok(if matches!(step, BackupStep::Idle { .. }) {
             FaultProgress::Finished

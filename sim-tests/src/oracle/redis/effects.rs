@@ -3,8 +3,8 @@
 //! A slot is a part of a key on which writes can conflict: a string value, a hash field, a set member, or one
 //! of two keys that are written together.
 
-use super::Operation;
-use crate::plan::redis::{Command, KeyKind, SLOT_COUNT};
+use super::RedisOperation;
+use crate::plan::redis::{KeyKind, SLOTS_PER_HASH_OR_SET, WorkloadCommand};
 use crate::record::RedisReply;
 
 /// The value of a string, hash field or set member (a slot), represented by the ID of the request that wrote
@@ -15,7 +15,7 @@ pub(crate) type SlotValue = Option<usize>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ObservedValue {
     Exactly(SlotValue),
-    Present,
+    PresentWithAnyValue,
     /// The value is absent, or was written by a request other than the one with this ID.
     NotWrittenBy(usize),
 }
@@ -24,15 +24,15 @@ impl ObservedValue {
     pub(super) fn matches(self, value: SlotValue) -> bool {
         match self {
             Self::Exactly(seen) => seen == value,
-            Self::Present => value.is_some(),
+            Self::PresentWithAnyValue => value.is_some(),
             Self::NotWrittenBy(id) => value != Some(id),
         }
     }
 }
 
-fn slots(kind: KeyKind) -> std::ops::Range<u8> {
+fn slot_numbers(kind: KeyKind) -> std::ops::Range<u8> {
     match kind {
-        KeyKind::Hash | KeyKind::Set => 0..SLOT_COUNT,
+        KeyKind::Hash | KeyKind::Set => 0..SLOTS_PER_HASH_OR_SET,
         KeyKind::Pair => 0..2,
         _ => 0..1,
     }
@@ -40,16 +40,22 @@ fn slots(kind: KeyKind) -> std::ops::Range<u8> {
 
 /// Returns the values that a Redis operation wrote, each with the number of its slot (string, hash field or
 /// set member). For a failed operation, returns what it may have written.
-pub(super) fn written_slots(operation: &Operation) -> Vec<(u8, SlotValue)> {
+pub(super) fn written_slots(operation: &RedisOperation) -> Vec<(u8, SlotValue)> {
     let own_value = Some(operation.request.id);
-    let write_all_slots = |value| slots(operation.request.key.kind).map(|slot| (slot, value)).collect();
+    let write_all_slots =
+        |value| slot_numbers(operation.request.key.kind).map(|slot| (slot, value)).collect();
     match (operation.request.command, &operation.reply) {
-        (Command::Read | Command::Watch | Command::Increment, _)
-        | (Command::SetIfAbsent(_) | Command::Commit(_), RedisReply::Nil)
-        | (Command::ReleaseLock(_) | Command::RemoveSlot(_), RedisReply::Integer(0)) => Vec::new(),
-        (Command::GetDel | Command::Delete | Command::ReleaseLock(_), _) => write_all_slots(None),
-        (Command::PutSlot(slot), _) => vec![(slot, own_value)],
-        (Command::RemoveSlot(slot), _) => vec![(slot, None)],
+        (WorkloadCommand::Read | WorkloadCommand::WatchPair | WorkloadCommand::Increment, _)
+        | (WorkloadCommand::SetIfAbsent(_) | WorkloadCommand::CommitWatchedPair(_), RedisReply::Nil)
+        | (
+            WorkloadCommand::ReleaseLock(_) | WorkloadCommand::RemoveFieldOrMember(_),
+            RedisReply::Integer(0),
+        ) => Vec::new(),
+        (WorkloadCommand::GetDel | WorkloadCommand::Delete | WorkloadCommand::ReleaseLock(_), _) => {
+            write_all_slots(None)
+        }
+        (WorkloadCommand::PutFieldOrMember(slot), _) => vec![(slot, own_value)],
+        (WorkloadCommand::RemoveFieldOrMember(slot), _) => vec![(slot, None)],
         _ => write_all_slots(own_value),
     }
 }
@@ -57,43 +63,54 @@ pub(super) fn written_slots(operation: &Operation) -> Vec<(u8, SlotValue)> {
 /// Returns what an acknowledged operation's reply reveals about each slot (string, hash field or set member)
 /// before the operation's own write. Returns `None` if Redis never gives such a reply to the command.
 pub(super) fn observed_slots(
-    operation: &Operation,
-    others: &[&Operation],
+    operation: &RedisOperation,
+    others: &[&RedisOperation],
 ) -> Option<Vec<(u8, ObservedValue)>> {
     use RedisReply::{Array, Integer, Nil, Text};
     const ABSENT: ObservedValue = ObservedValue::Exactly(None);
     let kind = operation.request.key.kind;
     Some(match (operation.request.command, kind, &operation.reply) {
-        (_, KeyKind::Counter, _) | (Command::Set(_), _, Text(_)) | (Command::Commit(_), _, Nil) => Vec::new(),
+        (_, KeyKind::Counter, _)
+        | (WorkloadCommand::Set(_), _, Text(_))
+        | (WorkloadCommand::CommitWatchedPair(_), _, Nil) => Vec::new(),
         // A transaction commits only if the watched keys still have the values that were read.
-        (Command::Commit(watch), _, Array(_)) => {
+        (WorkloadCommand::CommitWatchedPair(watch), _, Array(_)) => {
             observed_slots(others.iter().find(|other| other.request.id == watch)?, others)?
         }
         (_, KeyKind::Pair, Array(items)) if items.len() == 2 => {
             vec![(0, parse_exact_value(&items[0])?), (1, parse_exact_value(&items[1])?)]
         }
-        (Command::Read, KeyKind::Hash | KeyKind::Set, Array(items)) => {
-            let mut observed: Vec<_> = slots(kind).map(|slot| (slot, ABSENT)).collect();
+        (WorkloadCommand::Read, KeyKind::Hash | KeyKind::Set, Array(items)) => {
+            let mut observed: Vec<_> = slot_numbers(kind).map(|slot| (slot, ABSENT)).collect();
             for entry in items.chunks(if kind == KeyKind::Hash { 2 } else { 1 }) {
-                let value = entry.get(1).map_or(Some(ObservedValue::Present), parse_exact_value)?;
+                let value =
+                    entry.get(1).map_or(Some(ObservedValue::PresentWithAnyValue), parse_exact_value)?;
                 observed.get_mut(parse_number(&entry[0])?)?.1 = value;
             }
             observed
         }
-        (Command::Read | Command::GetSet | Command::GetDel, _, reply) => vec![(0, parse_exact_value(reply)?)],
-        (Command::SetIfAbsent(_), _, Text(_)) => vec![(0, ABSENT)],
-        (Command::SetIfAbsent(_), _, Nil) => vec![(0, ObservedValue::Present)],
-        (Command::Delete, _, Integer(0)) => slots(kind).map(|slot| (slot, ABSENT)).collect(),
-        (Command::Delete, KeyKind::Hash | KeyKind::Set, Integer(1)) => Vec::new(),
-        (Command::Delete, _, Integer(1)) => vec![(0, ObservedValue::Present)],
-        (Command::PutSlot(slot), _, Integer(1)) | (Command::RemoveSlot(slot), _, Integer(0)) => {
+        (WorkloadCommand::Read | WorkloadCommand::GetSet | WorkloadCommand::GetDel, _, reply) => {
+            vec![(0, parse_exact_value(reply)?)]
+        }
+        (WorkloadCommand::SetIfAbsent(_), _, Text(_)) => vec![(0, ABSENT)],
+        (WorkloadCommand::SetIfAbsent(_), _, Nil) => vec![(0, ObservedValue::PresentWithAnyValue)],
+        (WorkloadCommand::Delete, _, Integer(0)) => slot_numbers(kind).map(|slot| (slot, ABSENT)).collect(),
+        (WorkloadCommand::Delete, KeyKind::Hash | KeyKind::Set, Integer(1)) => Vec::new(),
+        (WorkloadCommand::Delete, _, Integer(1)) => vec![(0, ObservedValue::PresentWithAnyValue)],
+        (WorkloadCommand::PutFieldOrMember(slot), _, Integer(1))
+        | (WorkloadCommand::RemoveFieldOrMember(slot), _, Integer(0)) => {
             vec![(slot, ABSENT)]
         }
-        (Command::PutSlot(slot), _, Integer(0)) | (Command::RemoveSlot(slot), _, Integer(1)) => {
-            vec![(slot, ObservedValue::Present)]
+        (WorkloadCommand::PutFieldOrMember(slot), _, Integer(0))
+        | (WorkloadCommand::RemoveFieldOrMember(slot), _, Integer(1)) => {
+            vec![(slot, ObservedValue::PresentWithAnyValue)]
         }
-        (Command::ReleaseLock(holder), _, Integer(1)) => vec![(0, ObservedValue::Exactly(Some(holder)))],
-        (Command::ReleaseLock(holder), _, Integer(0)) => vec![(0, ObservedValue::NotWrittenBy(holder))],
+        (WorkloadCommand::ReleaseLock(holder), _, Integer(1)) => {
+            vec![(0, ObservedValue::Exactly(Some(holder)))]
+        }
+        (WorkloadCommand::ReleaseLock(holder), _, Integer(0)) => {
+            vec![(0, ObservedValue::NotWrittenBy(holder))]
+        }
         _ => return None,
     })
 }

@@ -6,34 +6,34 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{NEVER, Operation, RedisHistory};
+use super::{END_OF_TIME, RedisHistory, RedisOperation};
 use crate::plan::{Fault, FaultClass, NodeId, Plan, PlannedFault};
 use crate::record::{DiskLoss, NodeState, RunEvent};
 
 /// How long links may take to reconnect after a network fault ends.
-const RECONNECT_US: u64 = 10_000_000;
+const RECONNECT_DELAY_US_MAX: u64 = 10_000_000;
 /// How long after its clock is corrected a node may take to trust the clock again.
-const CLOCK_RECOVERY_US: u64 = 2_000_000;
+const CLOCK_RECOVERY_US_MAX: u64 = 2_000_000;
 /// How long a ready node may still lack the writes that it missed while it was down or paused.
-const CATCH_UP_US: u64 = 3_000_000;
+const CATCH_UP_DURATION_US_MAX: u64 = 3_000_000;
 /// How long an acknowledged write may still be in flight to a slow replica.
-const IN_FLIGHT_US: u64 = 20_000;
+const WRITE_IN_FLIGHT_US_MAX: u64 = 20_000;
 
 /// A way in which a fault degrades a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Impairment {
+enum RegionImpairment {
     /// The region's nodes may be unable to reach each other, or the whole region is lost.
-    InternalPartition,
+    InternalNetworkPartition,
     /// A clock in the region is wrong by more than half of `clock_offset_ms_max`.
     ClockSkew,
     /// The given node is down, paused or not ready.
-    Outage(NodeId),
+    NodeOutage(NodeId),
     /// The given node may lack some writes. `None` means a node that is joining the region.
     IncompleteReplica(Option<NodeId>),
     /// Commands may be slow or rejected.
-    Busy,
+    SlowOrRejectedCommands,
     /// The region cannot reach any other region.
-    Isolated,
+    IsolatedFromOtherRegions,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -59,94 +59,106 @@ impl TimeSpan {
 #[derive(Default)]
 struct RegionHealth {
     /// The nodes that the region started with.
-    nodes: Vec<NodeId>,
+    initial_nodes: Vec<NodeId>,
     /// Whether a fault has added nodes to the region.
     has_added_nodes: bool,
-    impairments: Vec<(Impairment, TimeSpan)>,
+    impairments: Vec<(RegionImpairment, TimeSpan)>,
     /// The periods in which the region is not required to behave like a single Redis server.
-    exempt_periods: Vec<TimeSpan>,
+    periods_without_guarantees: Vec<TimeSpan>,
 }
 
 /// For every region, the periods in which faults degraded it, and those in which it did not have to behave
 /// like a single Redis server.
-pub(crate) struct ClusterHealth {
+pub(crate) struct ClusterHealthHistory {
     regions: Vec<RegionHealth>,
-    faults: Vec<(FaultClass, TimeSpan)>,
+    fault_spans: Vec<(FaultClass, TimeSpan)>,
 }
 
-impl ClusterHealth {
+impl ClusterHealthHistory {
     pub(super) fn new(plan: &Plan, history: &RedisHistory) -> Self {
-        let events = &history.events;
+        let events = &history.cluster_events;
         let regions = plan.shape.regions.iter().map(|_| RegionHealth::default()).collect();
-        let mut health = Self { regions, faults: Vec::new() };
+        let mut health = Self { regions, fault_spans: Vec::new() };
         for (node, region) in plan.shape.nodes_with_regions() {
-            health.regions[region].nodes.push(node);
+            health.regions[region].initial_nodes.push(node);
             // A node becomes ready before the first layout that includes its region takes effect. Until then,
             // it forwards requests to other regions.
-            let bootstrap =
-                history.layout_ready_us.get(&node).map(|&until_us| TimeSpan { from_us: 0, until_us });
-            health.regions[region].impairments.extend(bootstrap.map(|span| (Impairment::Busy, span)));
+            let bootstrap = history
+                .initial_rebalancing_end_us
+                .get(&node)
+                .map(|&until_us| TimeSpan { from_us: 0, until_us });
+            health.regions[region]
+                .impairments
+                .extend(bootstrap.map(|span| (RegionImpairment::SlowOrRejectedCommands, span)));
         }
         for (planned, span) in fault_spans(plan, events) {
-            health.faults.push((planned.fault.class(), span));
+            health.fault_spans.push((planned.fault.class(), span));
             for (index, region) in health.regions.iter_mut().enumerate() {
-                region.add_fault(index, planned, span, plan);
+                region.record_fault_impairment(index, planned, span, plan);
             }
         }
         for (node, impairment, span) in node_outage_spans(events) {
             // The region of an added node is not recorded, so charge its outages to every region that gained
             // nodes.
-            let is_added = node.0 >= plan.shape.node_count();
+            let is_added = node.0 >= plan.shape.initial_node_count();
             for region in &mut health.regions {
-                if region.nodes.contains(&node) || is_added && region.has_added_nodes {
+                if region.initial_nodes.contains(&node) || is_added && region.has_added_nodes {
                     region.impairments.push((impairment, span));
                 }
             }
         }
         for region in &mut health.regions {
-            region.exempt_periods = region.compute_exempt_periods(plan.shape.replicas_per_region as usize);
+            region.periods_without_guarantees =
+                region.compute_periods_without_guarantees(plan.shape.replicas_per_region as usize);
         }
         health
     }
 
     /// Returns whether two operations ran in the same region, and that region had to behave like a single
     /// Redis server throughout both.
-    pub(crate) fn acts_as_single_server(&self, a: &Operation, b: &Operation) -> bool {
-        a.request.region == b.request.region
-            && self.acts_as_single_server_during(
-                a.request.region,
-                a.start.at_us.min(b.start.at_us),
-                a.end.at_us.max(b.end.at_us),
+    pub(crate) fn must_act_as_single_server(&self, a: &RedisOperation, b: &RedisOperation) -> bool {
+        a.request.region_index == b.request.region_index
+            && self.must_act_as_single_server_during(
+                a.request.region_index,
+                a.sent_at.at_us.min(b.sent_at.at_us),
+                a.acknowledged_at.at_us.max(b.acknowledged_at.at_us),
             )
     }
 
     /// Returns whether a region had to behave like a single Redis server from `from_us` to `until_us`.
-    pub(crate) fn acts_as_single_server_during(&self, region: usize, from_us: u64, until_us: u64) -> bool {
+    pub(crate) fn must_act_as_single_server_during(
+        &self,
+        region: usize,
+        from_us: u64,
+        until_us: u64,
+    ) -> bool {
         // An exemption that starts just after the interval also counts, because a write may still be in
         // flight to a replica.
         !self.regions[region]
-            .exempt_periods
+            .periods_without_guarantees
             .iter()
-            .any(|span| span.overlaps(from_us, until_us + IN_FLIGHT_US))
+            .any(|span| span.overlaps(from_us, until_us + WRITE_IN_FLIGHT_US_MAX))
     }
 
     /// Returns whether an operation's region was healthy while the operation ran, and shortly before.
     /// Isolation from other regions counts as healthy.
-    pub(crate) fn was_healthy_during(&self, operation: &Operation) -> bool {
-        let from_us = operation.start.at_us.saturating_sub(CATCH_UP_US);
-        let mut impairments = self.regions[operation.request.region].impairments.iter();
+    pub(crate) fn was_region_healthy_during(&self, operation: &RedisOperation) -> bool {
+        let from_us = operation.sent_at.at_us.saturating_sub(CATCH_UP_DURATION_US_MAX);
+        let mut impairments = self.regions[operation.request.region_index].impairments.iter();
         !impairments.any(|(impairment, span)| {
-            *impairment != Impairment::Isolated && span.overlaps(from_us, operation.returned_us)
+            *impairment != RegionImpairment::IsolatedFromOtherRegions
+                && span.overlaps(from_us, operation.returned_at_us)
         })
     }
 
     /// Returns whether a network partition between regions prevented `later` from seeing `earlier`.
-    pub(crate) fn was_partitioned_between(&self, earlier: &Operation, later: &Operation) -> bool {
-        let regions = [earlier.request.region, later.request.region];
+    pub(crate) fn was_partitioned_between(&self, earlier: &RedisOperation, later: &RedisOperation) -> bool {
+        let regions = [earlier.request.region_index, later.request.region_index];
         let mut impairments = regions.iter().flat_map(|region| &self.regions[*region].impairments);
         regions[0] != regions[1]
             && impairments.any(|(impairment, span)| {
-                *impairment == Impairment::Isolated && span.covers(earlier.start.at_us, later.end.at_us)
+                *impairment == RegionImpairment::IsolatedFromOtherRegions
+                    && span.covers(earlier.sent_at.at_us, later.acknowledged_at.at_us)
             })
     }
 
@@ -155,14 +167,19 @@ impl ClusterHealth {
     pub(crate) fn were_clocks_healthy(&self, from_us: u64, until_us: u64) -> bool {
         let mut impairments = self.regions.iter().flat_map(|region| &region.impairments);
         !impairments.any(|(impairment, span)| {
-            *impairment == Impairment::ClockSkew && span.overlaps(from_us, until_us)
+            *impairment == RegionImpairment::ClockSkew && span.overlaps(from_us, until_us)
         })
     }
 
     /// Returns the classes of the faults that were active for an operation's whole duration.
-    pub(super) fn faults_throughout(&self, operation: &Operation) -> impl Iterator<Item = FaultClass> {
-        let active =
-            self.faults.iter().filter(|(_, span)| span.covers(operation.start.at_us, operation.end.at_us));
+    pub(super) fn faults_active_throughout(
+        &self,
+        operation: &RedisOperation,
+    ) -> impl Iterator<Item = FaultClass> {
+        let active = self
+            .fault_spans
+            .iter()
+            .filter(|(_, span)| span.covers(operation.sent_at.at_us, operation.acknowledged_at.at_us));
         active.map(|(class, _)| *class)
     }
 }
@@ -170,11 +187,11 @@ impl ClusterHealth {
 impl RegionHealth {
     /// Records how the fault `planned` degrades this region during `span`, if it does. `index` is this
     /// region's index in the plan.
-    fn add_fault(&mut self, index: usize, planned: &PlannedFault, span: TimeSpan, plan: &Plan) {
+    fn record_fault_impairment(&mut self, index: usize, planned: &PlannedFault, span: TimeSpan, plan: &Plan) {
         let is_this_region = |region: &u16| usize::from(*region) == index;
-        let has_node = |node: &NodeId| self.nodes.contains(node);
-        let split = (Impairment::InternalPartition, span.extended_by(RECONNECT_US));
-        let permanently = TimeSpan { until_us: NEVER.at_us, ..span };
+        let has_node = |node: &NodeId| self.initial_nodes.contains(node);
+        let split = (RegionImpairment::InternalNetworkPartition, span.extended_by(RECONNECT_DELAY_US_MAX));
+        let permanently = TimeSpan { until_us: END_OF_TIME.at_us, ..span };
         let clock = |node: &NodeId, shift_ms: i64| {
             let offset_ms = plan.shape.clock_offsets_ms.get(usize::from(node.0)).copied().unwrap_or(0);
             let is_out_of_bounds = (offset_ms + shift_ms).unsigned_abs() > plan.shape.clock_offset_ms_max / 2;
@@ -182,19 +199,29 @@ impl RegionHealth {
             // catch up.
             let deferred_us = shift_ms.max(0).unsigned_abs() * 1_000;
             (has_node(node) && is_out_of_bounds)
-                .then(|| (Impairment::ClockSkew, span.extended_by(CLOCK_RECOVERY_US + deferred_us)))
+                .then(|| (RegionImpairment::ClockSkew, span.extended_by(CLOCK_RECOVERY_US_MAX + deferred_us)))
         };
         let impairment = match &planned.fault {
-            Fault::RegionCut { region, .. } => is_this_region(region).then_some((Impairment::Isolated, span)),
-            Fault::Partition { left, .. } => self.is_split_by(left, None).then_some(split),
-            Fault::Bridge { node, left } => self.is_split_by(left, Some(*node)).then_some(split),
+            Fault::RegionCut { region, .. } => {
+                is_this_region(region).then_some((RegionImpairment::IsolatedFromOtherRegions, span))
+            }
+            Fault::Partition { left, .. } => self.is_split_by_network_partition(left, None).then_some(split),
+            Fault::Bridge { node, left } => {
+                self.is_split_by_network_partition(left, Some(*node)).then_some(split)
+            }
             Fault::OneWay { from, to } | Fault::Clog { from, to } => {
                 (has_node(from) && has_node(to)).then_some(split)
             }
             // Retransmissions can stall a link for longer than a lease lasts.
-            Fault::Loss { .. } => Some((Impairment::InternalPartition, span.extended_by(CATCH_UP_US))),
-            Fault::Reset { a, b } => (has_node(a) && has_node(b)).then_some((Impairment::Busy, span)),
-            Fault::Overload { region } => is_this_region(region).then_some((Impairment::Busy, span)),
+            Fault::Loss { .. } => {
+                Some((RegionImpairment::InternalNetworkPartition, span.extended_by(CATCH_UP_DURATION_US_MAX)))
+            }
+            Fault::Reset { a, b } => {
+                (has_node(a) && has_node(b)).then_some((RegionImpairment::SlowOrRejectedCommands, span))
+            }
+            Fault::Overload { region } => {
+                is_this_region(region).then_some((RegionImpairment::SlowOrRejectedCommands, span))
+            }
             Fault::ClockDrift { node, ppm } => {
                 clock(node, i64::from(*ppm) * planned.lasts_ms as i64 / 1_000_000)
             }
@@ -205,22 +232,28 @@ impl RegionHealth {
             | Fault::DiskError { node }
             | Fault::RemoveNode { node }
             | Fault::RemovedNodeReturns { node } => {
-                has_node(node).then_some((Impairment::Outage(*node), span))
+                has_node(node).then_some((RegionImpairment::NodeOutage(*node), span))
             }
             Fault::SlowDisk { node, .. }
             | Fault::DrainNode { node }
             | Fault::RetireNode { node }
-            | Fault::ClonedDisk { node } => has_node(node)
-                .then_some((Impairment::IncompleteReplica(Some(*node)), span.extended_by(CATCH_UP_US))),
+            | Fault::ClonedDisk { node } => has_node(node).then_some((
+                RegionImpairment::IncompleteReplica(Some(*node)),
+                span.extended_by(CATCH_UP_DURATION_US_MAX),
+            )),
             // A corrupt record is repaired only once something reads it.
             Fault::BitFlip { node } => {
-                has_node(node).then_some((Impairment::IncompleteReplica(Some(*node)), permanently))
+                has_node(node).then_some((RegionImpairment::IncompleteReplica(Some(*node)), permanently))
             }
-            Fault::AddNode { region } => is_this_region(region)
-                .then_some((Impairment::IncompleteReplica(None), span.extended_by(CATCH_UP_US))),
+            Fault::AddNode { region } => is_this_region(region).then_some((
+                RegionImpairment::IncompleteReplica(None),
+                span.extended_by(CATCH_UP_DURATION_US_MAX),
+            )),
             Fault::RegionLost { region } => is_this_region(region).then_some(split),
             // A graceful shutdown starts before the node reports its new state.
-            Fault::RollingRestart | Fault::NodesMoved { .. } => Some((Impairment::Busy, span)),
+            Fault::RollingRestart | Fault::NodesMoved { .. } => {
+                Some((RegionImpairment::SlowOrRejectedCommands, span))
+            }
             _ => None,
         };
         self.impairments.extend(impairment);
@@ -231,17 +264,18 @@ impl RegionHealth {
 
     /// Returns whether the network partition that separates `left` from all other nodes has nodes of this
     /// region on both sides. Nodes that joined during the run are never in `left`.
-    fn is_split_by(&self, left: &[NodeId], bridge: Option<NodeId>) -> bool {
+    fn is_split_by_network_partition(&self, left: &[NodeId], bridge: Option<NodeId>) -> bool {
         let is_right = |node: &NodeId| !left.contains(node) && Some(*node) != bridge;
-        self.nodes.iter().any(|node| left.contains(node))
-            && (self.has_added_nodes || self.nodes.iter().any(is_right))
+        self.initial_nodes.iter().any(|node| left.contains(node))
+            && (self.has_added_nodes || self.initial_nodes.iter().any(is_right))
     }
 
-    fn compute_exempt_periods(&self, replicas: usize) -> Vec<TimeSpan> {
-        let copies = replicas.min(self.nodes.len());
+    fn compute_periods_without_guarantees(&self, replicas: usize) -> Vec<TimeSpan> {
+        let copies = replicas.min(self.initial_nodes.len());
         let mut exempt = Vec::new();
         for (impairment, span) in &self.impairments {
-            if matches!(impairment, Impairment::InternalPartition | Impairment::ClockSkew) {
+            if matches!(impairment, RegionImpairment::InternalNetworkPartition | RegionImpairment::ClockSkew)
+            {
                 exempt.push(*span);
             }
         }
@@ -254,11 +288,11 @@ impl RegionHealth {
             for (impairment, _) in self.impairments.iter().filter(|(_, span)| span.covers(from_us, until_us))
             {
                 match impairment {
-                    Impairment::Outage(node) => {
+                    RegionImpairment::NodeOutage(node) => {
                         has_outage = true;
                         impaired.insert(Some(*node));
                     }
-                    Impairment::IncompleteReplica(node) => {
+                    RegionImpairment::IncompleteReplica(node) => {
                         impaired.insert(*node);
                     }
                     _ => {}
@@ -277,19 +311,18 @@ impl RegionHealth {
 /// Returns the faults that were injected, each with its active period, in the order in which they started.
 fn fault_spans<'a>(plan: &'a Plan, events: &[(u64, RunEvent)]) -> Vec<(&'a PlannedFault, TimeSpan)> {
     let end_us = |fault_index: usize| {
-        let is_end_event =
-            |event: &RunEvent| matches!(event, RunEvent::FaultEnded { fault, .. } if *fault == fault_index);
-        events.iter().find(|(_, event)| is_end_event(event)).map_or(NEVER.at_us, |(at_us, _)| *at_us)
+        let is_end_event = |event: &RunEvent| matches!(event, RunEvent::FaultEnded { fault_index: fault, .. } if *fault == fault_index);
+        events.iter().find(|(_, event)| is_end_event(event)).map_or(END_OF_TIME.at_us, |(at_us, _)| *at_us)
     };
     let span = |(at_us, event): &(u64, RunEvent)| {
-        let RunEvent::FaultStarted { fault, .. } = event else { return None };
+        let RunEvent::FaultStarted { fault_index: fault, .. } = event else { return None };
         Some((plan.faults.get(*fault)?, TimeSpan { from_us: *at_us, until_us: end_us(*fault) }))
     };
     events.iter().filter_map(span).collect()
 }
 
 /// Returns the periods in which each node was out of service or removed.
-fn node_outage_spans(events: &[(u64, RunEvent)]) -> Vec<(NodeId, Impairment, TimeSpan)> {
+fn node_outage_spans(events: &[(u64, RunEvent)]) -> Vec<(NodeId, RegionImpairment, TimeSpan)> {
     let mut spans = Vec::new();
     // For each ongoing outage: its start time, and how long the node may lag behind afterward.
     let mut outages: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
@@ -299,18 +332,18 @@ fn node_outage_spans(events: &[(u64, RunEvent)]) -> Vec<(NodeId, Impairment, Tim
                 if let Some((from_us, behind_us)) = outages.remove(&node) {
                     spans.push((
                         node,
-                        Impairment::Outage(node),
+                        RegionImpairment::NodeOutage(node),
                         TimeSpan { from_us, until_us: at_us + behind_us },
                     ));
                 }
                 if state == NodeState::Removed {
-                    let span = TimeSpan { from_us: at_us, until_us: NEVER.at_us };
-                    spans.push((node, Impairment::IncompleteReplica(Some(node)), span));
+                    let span = TimeSpan { from_us: at_us, until_us: END_OF_TIME.at_us };
+                    spans.push((node, RegionImpairment::IncompleteReplica(Some(node)), span));
                 }
             }
             RunEvent::NodeStateChanged { node, state: NodeState::Paused }
-            | RunEvent::DiskDataLost { node, loss: DiskLoss::Unsynced } => {
-                outages.entry(node).or_insert((at_us, 0)).1 = CATCH_UP_US;
+            | RunEvent::DiskDataLost { node, loss: DiskLoss::UnsyncedWrites } => {
+                outages.entry(node).or_insert((at_us, 0)).1 = CATCH_UP_DURATION_US_MAX;
             }
             // A rolling restart continues as soon as a node is ready, so a graceful restart gets no time to
             // catch up.
@@ -321,7 +354,11 @@ fn node_outage_spans(events: &[(u64, RunEvent)]) -> Vec<(NodeId, Impairment, Tim
         }
     }
     for (node, (from_us, _)) in outages {
-        spans.push((node, Impairment::Outage(node), TimeSpan { from_us, until_us: NEVER.at_us }));
+        spans.push((
+            node,
+            RegionImpairment::NodeOutage(node),
+            TimeSpan { from_us, until_us: END_OF_TIME.at_us },
+        ));
     }
     spans
 }

@@ -15,7 +15,7 @@ use super::NodeId;
 /// Determines what happens to messages that are sent across a network partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum PartitionMode {
+pub enum NetworkPartitionMode {
     /// Messages are dropped, and connections break once the loss is detected.
     Drop,
     /// Messages are queued, and delivered when the partition heals.
@@ -68,12 +68,12 @@ impl Fault {
     /// Returns the single node whose process, disk or clock the fault targets. Returns `None` for network
     /// faults, and for faults of a region or the whole cluster.
     #[must_use]
-    pub fn node(&self) -> Option<NodeId> {
+    pub fn target_node(&self) -> Option<NodeId> {
         one_node!(self).copied()
     }
 
     /// Returns a mutable reference to the node that the fault targets, like [`Self::target_node`].
-    pub fn node_mut(&mut self) -> Option<&mut NodeId> {
+    pub fn target_node_mut(&mut self) -> Option<&mut NodeId> {
         one_node!(self)
     }
 }

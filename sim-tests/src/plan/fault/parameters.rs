@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::PartitionMode;
+use super::NetworkPartitionMode;
 use crate::plan::NodeId;
 
 /// Supplies the parameters of one fault, in the order in which the `faults!` table lists them.
@@ -18,7 +18,7 @@ pub(crate) trait FaultParameterSource {
     /// Returns the index of the region that the fault targets.
     fn region(&mut self) -> Result<u16, Self::Error>;
 
-    fn partition_mode(&mut self) -> Result<PartitionMode, Self::Error>;
+    fn partition_mode(&mut self) -> Result<NetworkPartitionMode, Self::Error>;
 
     /// Returns a node that the fault targets.
     fn node(&mut self, field: &'static str) -> Result<NodeId, Self::Error>;

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{FaultParameterSource, PartitionMode};
+use super::{FaultParameterSource, NetworkPartitionMode};
 use crate::plan::NodeId;
 
 /// Generates [`Fault`] and [`FaultClass`] from the table below.
@@ -68,7 +68,7 @@ macro_rules! faults {
             }
 
             /// Builds a fault of the given class, and takes its parameters from the given source.
-            pub(crate) fn of_class<P: FaultParameterSource>(class: FaultClass, given: &mut P) -> Result<Self, P::Error> {
+            pub(crate) fn from_class_and_parameters<P: FaultParameterSource>(class: FaultClass, given: &mut P) -> Result<Self, P::Error> {
                 Ok(match class {
                     $(FaultClass::$class => {
                         $( $( let $field = given.$give($($argument),*)?; )* )?
@@ -86,14 +86,14 @@ faults! {
         /// The index of the isolated region.
         region: u16 = region(),
         /// Whether messages across the partition are dropped or queued.
-        cut: PartitionMode = partition_mode(),
+        cut: NetworkPartitionMode = partition_mode(),
     };
     /// A network partition splits the nodes into two sides that cannot reach each other.
     Partition "partition" "partition" {
         /// The nodes on one side. All other nodes are on the other side.
         left: Vec<NodeId> = partition_side("left", None),
         /// Whether messages across the partition are dropped or queued.
-        cut: PartitionMode = partition_mode(),
+        cut: NetworkPartitionMode = partition_mode(),
     };
     /// Messages from one node to another are dropped, while the opposite direction still works.
     OneWay "one_way" "one-way cut" {

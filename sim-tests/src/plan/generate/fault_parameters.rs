@@ -3,58 +3,63 @@
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 
-use super::super::{ClusterShape, Fault, FaultClass, FaultParameterSource, NodeId, PartitionMode};
+use super::super::{ClusterShape, Fault, FaultClass, FaultParameterSource, NetworkPartitionMode, NodeId};
 use super::rng::PlanRng;
 
 const HOUR_MS: u64 = 3_600_000;
 
 pub(super) fn generate_fault(rng: &mut PlanRng, class: FaultClass, shape: &ClusterShape) -> Fault {
-    let Ok(fault) = Fault::of_class(class, &mut RandomParameters { rng, shape });
+    let Ok(fault) = Fault::from_class_and_parameters(class, &mut RandomFaultParameters { rng, shape });
     fault
 }
 
 /// A source of random fault parameters that are valid for a given cluster.
-struct RandomParameters<'a> {
+struct RandomFaultParameters<'a> {
     rng: &'a mut PlanRng,
     shape: &'a ClusterShape,
 }
 
-impl RandomParameters<'_> {
+impl RandomFaultParameters<'_> {
     fn all_nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
-        (0..self.shape.node_count()).map(NodeId)
+        (0..self.shape.initial_node_count()).map(NodeId)
     }
 
-    fn log_uniform(&mut self, range: &RangeInclusive<u64>) -> u64 {
-        self.rng.log_uniform(*range.start(), *range.end())
+    fn sample_log_uniform(&mut self, range: &RangeInclusive<u64>) -> u64 {
+        self.rng.sample_log_uniform(*range.start(), *range.end())
     }
 }
 
-impl FaultParameterSource for RandomParameters<'_> {
+impl FaultParameterSource for RandomFaultParameters<'_> {
     type Error = Infallible;
 
     fn region(&mut self) -> Result<u16, Infallible> {
-        Ok(self.rng.uniform(0, self.shape.regions.len() as u64 - 1) as u16)
+        Ok(self.rng.sample_uniform(0, self.shape.regions.len() as u64 - 1) as u16)
     }
 
-    fn partition_mode(&mut self) -> Result<PartitionMode, Infallible> {
-        Ok(if self.rng.chance(70) { PartitionMode::Drop } else { PartitionMode::Hold })
+    fn partition_mode(&mut self) -> Result<NetworkPartitionMode, Infallible> {
+        Ok(if self.rng.sample_bool_percent(70) {
+            NetworkPartitionMode::Drop
+        } else {
+            NetworkPartitionMode::Hold
+        })
     }
 
     fn node(&mut self, _: &'static str) -> Result<NodeId, Infallible> {
-        Ok(NodeId(self.rng.uniform(0, u64::from(self.shape.node_count()) - 1) as u16))
+        Ok(NodeId(self.rng.sample_uniform(0, u64::from(self.shape.initial_node_count()) - 1) as u16))
     }
 
     fn peer(&mut self, _: &'static str, from: NodeId) -> Result<NodeId, Infallible> {
-        let nodes = self.shape.node_count();
+        let nodes = self.shape.initial_node_count();
         // A nonzero distance that is less than the node count never selects `from` itself.
-        let distance = self.rng.uniform(1, u64::from(nodes) - 1) as u16;
+        let distance = self.rng.sample_uniform(1, u64::from(nodes) - 1) as u16;
         Ok(NodeId((from.0 + distance) % nodes))
     }
 
     /// Picks the nodes on one side of a network partition at random. Each side gets at least one node.
     fn partition_side(&mut self, _: &'static str, bridge: Option<NodeId>) -> Result<Vec<NodeId>, Infallible> {
         let others: Vec<NodeId> = self.all_nodes().filter(|node| Some(*node) != bridge).collect();
-        let mut side: Vec<NodeId> = others.iter().copied().filter(|_| self.rng.chance(50)).collect();
+        let mut side: Vec<NodeId> =
+            others.iter().copied().filter(|_| self.rng.sample_bool_percent(50)).collect();
         if side.len() == others.len() {
             side.pop();
         }
@@ -65,11 +70,15 @@ impl FaultParameterSource for RandomParameters<'_> {
     }
 
     fn nodes(&mut self, field: &'static str) -> Result<Vec<NodeId>, Infallible> {
-        if self.rng.chance(40) { Ok(self.all_nodes().collect()) } else { self.partition_side(field, None) }
+        if self.rng.sample_bool_percent(40) {
+            Ok(self.all_nodes().collect())
+        } else {
+            self.partition_side(field, None)
+        }
     }
 
     fn permille(&mut self, random_range: RangeInclusive<u64>) -> Result<u16, Infallible> {
-        Ok(self.log_uniform(&random_range) as u16)
+        Ok(self.sample_log_uniform(&random_range) as u16)
     }
 
     fn added_latency_ms(
@@ -77,29 +86,30 @@ impl FaultParameterSource for RandomParameters<'_> {
         _: &'static str,
         random_range: RangeInclusive<u64>,
     ) -> Result<u64, Infallible> {
-        Ok(self.log_uniform(&random_range))
+        Ok(self.sample_log_uniform(&random_range))
     }
 
     fn flag(&mut self, _: &'static str) -> Result<bool, Infallible> {
-        Ok(self.rng.chance(50))
+        Ok(self.rng.sample_bool_percent(50))
     }
 
     fn drift_ppm(&mut self) -> Result<i32, Infallible> {
         // Usually drift slowly enough that the clock stays within the permitted offset for a while.
-        let ppm_max = if self.rng.chance(80) { 20_000 } else { 200_000 };
-        let ppm = self.rng.log_uniform(500, ppm_max) as i32;
-        Ok(if self.rng.chance(50) { ppm } else { -ppm })
+        let ppm_max = if self.rng.sample_bool_percent(80) { 20_000 } else { 200_000 };
+        let ppm = self.rng.sample_log_uniform(500, ppm_max) as i32;
+        Ok(if self.rng.sample_bool_percent(50) { ppm } else { -ppm })
     }
 
     fn clock_step_ms(&mut self) -> Result<i64, Infallible> {
-        let by_ms = self.rng.log_uniform(50, 6 * HOUR_MS) as i64;
-        Ok(if self.rng.chance(50) { by_ms } else { -by_ms })
+        let by_ms = self.rng.sample_log_uniform(50, 6 * HOUR_MS) as i64;
+        Ok(if self.rng.sample_bool_percent(50) { by_ms } else { -by_ms })
     }
 
     fn clock_back_ms(&mut self) -> Result<u64, Infallible> {
         // In half of the cases, keep the step near the permitted offset, so that peers may still accept the
         // clock.
-        let step_ms_max = if self.rng.chance(50) { 2 * self.shape.clock_offset_ms_max } else { 6 * HOUR_MS };
-        Ok(self.rng.log_uniform(50, step_ms_max.max(100)))
+        let step_ms_max =
+            if self.rng.sample_bool_percent(50) { 2 * self.shape.clock_offset_ms_max } else { 6 * HOUR_MS };
+        Ok(self.rng.sample_log_uniform(50, step_ms_max.max(100)))
     }
 }

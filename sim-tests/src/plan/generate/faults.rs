@@ -1,20 +1,22 @@
 //! Chooses the classes, number and timing of a plan's faults.
 
-use super::super::{ClusterShape, Fault, FaultClass, Level, PartitionMode, PlannedFault, is_fault_supported};
+use super::super::{
+    ClusterShape, Fault, FaultClass, Level, NetworkPartitionMode, PlannedFault, is_fault_supported,
+};
 use super::fault_parameters;
 use super::reservations::NodeReservations;
 use super::rng::PlanRng;
 
-const DURATION_MS_MIN: u64 = 200;
+const FAULT_DURATION_MS_MIN: u64 = 200;
 
 /// The fault classes that are added if a plan has too few faults. They can always be added, because they need
 /// no exclusive use of a node and have no limit per plan.
-const FALLBACK_CLASSES: &[FaultClass] =
+const FALLBACK_FAULT_CLASSES: &[FaultClass] =
     &[FaultClass::OneWay, FaultClass::Clog, FaultClass::Delay, FaultClass::SlowDisk, FaultClass::ClockDrift];
 
 /// The minimum time for which a node that restarts with a wrong clock is isolated from its peers, in
 /// milliseconds. It exceeds the time that a starting node waits to compare its clock with theirs.
-const ISOLATION_MS_MIN: u64 = 6_000;
+const BOOT_ISOLATION_MS_MIN: u64 = 6_000;
 
 pub(super) fn generate_faults(
     rng: &mut PlanRng,
@@ -23,9 +25,9 @@ pub(super) fn generate_faults(
     chaos_ms: u64,
 ) -> Vec<PlannedFault> {
     let target_count = match level {
-        Level::Core => rng.uniform(2, 14),
+        Level::Core => rng.sample_uniform(2, 14),
         // Plan enough faults that at least 20 start, because a few no longer apply at their planned time.
-        Level::Full => rng.uniform(27, 34),
+        Level::Full => rng.sample_uniform(27, 34),
     };
     let classes = pick_class_weights(rng, level);
     let mut budget = FaultBudget::new(shape);
@@ -37,15 +39,18 @@ pub(super) fn generate_faults(
             break;
         }
         // A full-level plan must reach its target count, so the later attempts use classes that always apply.
-        let class =
-            if attempt < target_count * 4 { rng.pick_weighted(&classes) } else { rng.pick(FALLBACK_CLASSES) };
+        let class = if attempt < target_count * 4 {
+            rng.pick_weighted(&classes)
+        } else {
+            rng.pick(FALLBACK_FAULT_CLASSES)
+        };
         let Some(class) = class else { break };
-        let (at_ms, lasts_ms) = pick_timing(rng, class, chaos_ms);
+        let (at_ms, lasts_ms) = pick_start_and_duration_ms(rng, class, chaos_ms);
         let planned =
             PlannedFault { at_ms, lasts_ms, fault: fault_parameters::generate_fault(rng, class, shape) };
-        let has_conflict = level == Level::Full && !reservations.is_available(&planned, shape);
-        if !has_conflict && budget.try_charge(&planned.fault, shape) {
-            reservations.reserve(&planned, shape);
+        let has_conflict = level == Level::Full && !reservations.are_nodes_available_for(&planned, shape);
+        if !has_conflict && budget.try_charge_fault(&planned.fault, shape) {
+            reservations.reserve_nodes_for(&planned, shape);
             faults.extend(isolation_for_clock_fault(rng, &planned.fault, at_ms, lasts_ms));
             faults.push(planned);
         }
@@ -63,12 +68,13 @@ fn isolation_for_clock_fault(
     lasts_ms: u64,
 ) -> Option<PlannedFault> {
     let Fault::BootClockBack { node, .. } = fault else { return None };
-    let cut = if rng.chance(50) { PartitionMode::Drop } else { PartitionMode::Hold };
+    let cut =
+        if rng.sample_bool_percent(50) { NetworkPartitionMode::Drop } else { NetworkPartitionMode::Hold };
     let fault = Fault::Partition { left: vec![*node], cut };
-    (lasts_ms >= ISOLATION_MS_MIN).then_some(PlannedFault { at_ms, lasts_ms, fault })
+    (lasts_ms >= BOOT_ISOLATION_MS_MIN).then_some(PlannedFault { at_ms, lasts_ms, fault })
 }
 
-fn is_rare(class: FaultClass) -> bool {
+fn is_rare_fault_class(class: FaultClass) -> bool {
     use FaultClass::{
         BackupRestored, ClonedDisk, NodesMoved, OldSnapshot, Overload, RegionLost, RemoveNode,
         RemovedNodeReturns, ReplaceNode, RetireNode, RollingRestart, WipedNode, WrongKey,
@@ -99,13 +105,13 @@ fn pick_class_weights(rng: &mut PlanRng, level: Level) -> Vec<(FaultClass, u64)>
     let possible = FaultClass::ALL.iter().copied().filter(|class| is_fault_supported(level, *class));
     let mut classes: Vec<(FaultClass, u64)> = possible
         .map(|class| {
-            let weight = rng.log_uniform(2, 12);
-            let weight = if is_rare(class) { weight.div_ceil(3) } else { weight };
-            (class, if rng.chance(enabled_percent) { weight } else { 0 })
+            let weight = rng.sample_log_uniform(2, 12);
+            let weight = if is_rare_fault_class(class) { weight.div_ceil(3) } else { weight };
+            (class, if rng.sample_bool_percent(enabled_percent) { weight } else { 0 })
         })
         .collect();
     // Enable at least one fault class in every plan.
-    let index = rng.uniform(0, classes.len() as u64 - 1) as usize;
+    let index = rng.sample_uniform(0, classes.len() as u64 - 1) as usize;
     if let Some((_, weight)) = classes.get_mut(index) {
         *weight = (*weight).max(4);
     }
@@ -113,67 +119,70 @@ fn pick_class_weights(rng: &mut PlanRng, level: Level) -> Vec<(FaultClass, u64)>
 }
 
 /// Picks a fault's start time and duration in milliseconds, so that the fault ends before `chaos_ms`.
-fn pick_timing(rng: &mut PlanRng, class: FaultClass, chaos_ms: u64) -> (u64, u64) {
+fn pick_start_and_duration_ms(rng: &mut PlanRng, class: FaultClass, chaos_ms: u64) -> (u64, u64) {
     let lasts_ms = match class {
-        FaultClass::LongOutage => rng.uniform(chaos_ms / 3, chaos_ms * 2 / 3),
-        FaultClass::BootClockBack if rng.chance(50) => {
-            rng.uniform(ISOLATION_MS_MIN, 2 * ISOLATION_MS_MIN).min(chaos_ms * 3 / 4)
+        FaultClass::LongOutage => rng.sample_uniform(chaos_ms / 3, chaos_ms * 2 / 3),
+        FaultClass::BootClockBack if rng.sample_bool_percent(50) => {
+            rng.sample_uniform(BOOT_ISOLATION_MS_MIN, 2 * BOOT_ISOLATION_MS_MIN).min(chaos_ms * 3 / 4)
         }
         // Other nodes need time to take over the affected node's partitions.
         FaultClass::RollingRestart | FaultClass::DrainNode | FaultClass::RetireNode => {
-            rng.uniform(chaos_ms / 4, chaos_ms / 2)
+            rng.sample_uniform(chaos_ms / 4, chaos_ms / 2)
         }
-        FaultClass::RegionLost | FaultClass::RemovedNodeReturns => rng.uniform(chaos_ms / 8, chaos_ms / 3),
-        _ => rng.log_uniform(DURATION_MS_MIN, chaos_ms / 3),
+        FaultClass::RegionLost | FaultClass::RemovedNodeReturns => {
+            rng.sample_uniform(chaos_ms / 8, chaos_ms / 3)
+        }
+        _ => rng.sample_log_uniform(FAULT_DURATION_MS_MIN, chaos_ms / 3),
     };
-    (rng.uniform(chaos_ms / 50, chaos_ms - lasts_ms - 1), lasts_ms)
+    (rng.sample_uniform(chaos_ms / 50, chaos_ms - lasts_ms - 1), lasts_ms)
 }
 
 /// The number of destructive or expensive faults that a plan may still add.
 struct FaultBudget {
     /// The number of disks that faults may still destroy, per region.
-    disk_losses: Vec<u16>,
+    remaining_disk_losses_by_region: Vec<u16>,
     /// The number of faults that may still remove, replace or wipe a node or a whole region.
-    permanent_losses: u32,
-    node_additions: u32,
-    rolling_restarts: u32,
-    wrong_keys: u32,
-    address_changes: u32,
-    restores: u32,
+    remaining_permanent_losses: u32,
+    remaining_node_additions: u32,
+    remaining_rolling_restarts: u32,
+    remaining_wrong_key_faults: u32,
+    remaining_address_changes: u32,
+    remaining_restores: u32,
 }
 
 impl FaultBudget {
     fn new(shape: &ClusterShape) -> Self {
         // Allow the loss of a minority of a region's disks, but at least one. Otherwise, two-node regions
         // would never lose a disk.
-        let disk_losses = shape.regions.iter().map(|region| (region.nodes.saturating_sub(1) / 2).max(1));
-        let disk_losses = disk_losses.collect();
+        let remaining_disk_losses_by_region =
+            shape.regions.iter().map(|region| (region.nodes.saturating_sub(1) / 2).max(1));
+        let remaining_disk_losses_by_region = remaining_disk_losses_by_region.collect();
         Self {
-            disk_losses,
-            permanent_losses: 1,
-            node_additions: 2,
-            rolling_restarts: 1,
-            wrong_keys: 1,
-            address_changes: 1,
-            restores: 1,
+            remaining_disk_losses_by_region,
+            remaining_permanent_losses: 1,
+            remaining_node_additions: 2,
+            remaining_rolling_restarts: 1,
+            remaining_wrong_key_faults: 1,
+            remaining_address_changes: 1,
+            remaining_restores: 1,
         }
     }
 
     /// Charges a fault to the budget, and returns whether the budget allowed it.
-    fn try_charge(&mut self, fault: &Fault, shape: &ClusterShape) -> bool {
+    fn try_charge_fault(&mut self, fault: &Fault, shape: &ClusterShape) -> bool {
         let node = match fault {
-            Fault::RegionLost { .. } => return try_decrement(&mut self.permanent_losses),
-            Fault::AddNode { .. } => return try_decrement(&mut self.node_additions),
-            Fault::RollingRestart => return try_decrement(&mut self.rolling_restarts),
-            Fault::WrongKey { .. } => return try_decrement(&mut self.wrong_keys),
-            Fault::Restore { .. } => return try_decrement(&mut self.restores),
-            Fault::NodesMoved { .. } => return try_decrement(&mut self.address_changes),
+            Fault::RegionLost { .. } => return try_decrement(&mut self.remaining_permanent_losses),
+            Fault::AddNode { .. } => return try_decrement(&mut self.remaining_node_additions),
+            Fault::RollingRestart => return try_decrement(&mut self.remaining_rolling_restarts),
+            Fault::WrongKey { .. } => return try_decrement(&mut self.remaining_wrong_key_faults),
+            Fault::Restore { .. } => return try_decrement(&mut self.remaining_restores),
+            Fault::NodesMoved { .. } => return try_decrement(&mut self.remaining_address_changes),
             Fault::RemoveNode { node }
             | Fault::RetireNode { node }
             | Fault::ReplaceNode { node }
             | Fault::RemovedNodeReturns { node }
             | Fault::WipedNode { node } => {
-                if !try_decrement(&mut self.permanent_losses) {
+                if !try_decrement(&mut self.remaining_permanent_losses) {
                     return false;
                 }
                 node
@@ -187,8 +196,9 @@ impl FaultBudget {
         };
         let region =
             shape.nodes_with_regions().find(|(candidate, _)| candidate == node).map(|(_, region)| region);
-        let remaining =
-            region.and_then(|region| self.disk_losses.get_mut(region)).filter(|remaining| **remaining > 0);
+        let remaining = region
+            .and_then(|region| self.remaining_disk_losses_by_region.get_mut(region))
+            .filter(|remaining| **remaining > 0);
         remaining.map(|remaining| *remaining -= 1).is_some()
     }
 }

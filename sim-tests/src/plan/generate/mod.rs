@@ -22,19 +22,19 @@ use super::{FaultClass, Level, PLAN_VERSION, Plan};
 /// one of them is generated does not shift the random numbers of the others.
 #[must_use]
 pub fn generate_plan(seed: u64, level: Level) -> Plan {
-    let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Shape);
+    let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::ClusterShape);
     let (chaos_ms, converge_ms_max) = match level {
-        Level::Core => (rng.uniform(8_000, 26_000), 30_000),
-        Level::Full => (rng.uniform(60_000, 75_000), 60_000),
+        Level::Core => (rng.sample_uniform(8_000, 26_000), 30_000),
+        Level::Full => (rng.sample_uniform(60_000, 75_000), 60_000),
     };
     let mut shape = shape::generate_shape(&mut rng, level, chaos_ms);
     let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Faults);
     let faults = faults::generate_faults(&mut rng, level, &shape, chaos_ms);
     if faults.iter().any(|planned| planned.fault.class() == FaultClass::LongOutage) {
-        shape::shorten_log(&mut shape);
+        shape::minimize_replication_log(&mut shape);
     }
-    let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Policy);
-    shape.sessions_max = rng.chance(15).then(|| rng.uniform(1, 3));
+    let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::SessionPolicy);
+    shape.sessions_max = rng.sample_bool_percent(15).then(|| rng.sample_uniform(1, 3));
     let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Operations);
     let operations = operations::generate_operations(&mut rng, level, &shape, chaos_ms);
     let scenario = None;

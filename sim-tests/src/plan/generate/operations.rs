@@ -2,7 +2,7 @@
 //! logout, and bursts of requests on one session.
 
 use super::super::{Action, ClusterShape, Consistency, Level, PlannedOperation, SessionId, TokenChoice};
-use super::request_mix::{RequestMix, pick_grace_ms};
+use super::request_mix::{RequestMix, pick_rotation_grace_ms};
 use super::rng::PlanRng;
 
 pub(super) fn generate_operations(
@@ -12,26 +12,27 @@ pub(super) fn generate_operations(
     chaos_ms: u64,
 ) -> Vec<PlannedOperation> {
     let target_count = match level {
-        Level::Core => rng.uniform(40, 160),
-        Level::Full => rng.uniform(60, 120),
+        Level::Core => rng.sample_uniform(40, 160),
+        Level::Full => rng.sample_uniform(60, 120),
     };
-    let workload = OperationGenerator { shape, chaos_ms, mix: RequestMix::generate(rng) };
+    let workload = OperationGenerator { shape, chaos_ms, request_mix: RequestMix::generate(rng) };
     let mut operations = Vec::new();
-    let creations: Vec<(SessionId, u64)> =
-        (0..shape.sessions).map(|session| (SessionId(session), workload.pick_creation_ms(rng))).collect();
+    let creations: Vec<(SessionId, u64)> = (0..shape.sessions)
+        .map(|session| (SessionId(session), workload.pick_creation_time_ms(rng)))
+        .collect();
     for &(session, at_ms) in &creations {
         operations.push(PlannedOperation {
             token: TokenChoice::None,
             ..workload.random_operation(rng, at_ms, session, Action::Create)
         });
     }
-    let races = rng.uniform(0, u64::from(shape.sessions).min(target_count / 10));
+    let races = rng.sample_uniform(0, u64::from(shape.sessions).min(target_count / 10));
     for _ in 0..races {
         if let Some((session, created_ms)) = rng.pick(&creations) {
-            operations.extend(workload.generate_race(rng, session, created_ms));
+            operations.extend(workload.generate_racing_operations(rng, session, created_ms));
         }
     }
-    for _ in 0..rng.uniform(0, target_count / 40) {
+    for _ in 0..rng.sample_uniform(0, target_count / 40) {
         if let Some((session, created_ms)) = rng.pick(&creations) {
             operations.extend(workload.generate_burst(rng, session, created_ms));
         }
@@ -40,10 +41,10 @@ pub(super) fn generate_operations(
     // session.
     let hot_sessions = creations.get(..creations.len().div_ceil(3)).unwrap_or_default();
     while (operations.len() as u64) < target_count {
-        let candidates = if rng.chance(50) { hot_sessions } else { &creations };
+        let candidates = if rng.sample_bool_percent(50) { hot_sessions } else { &creations };
         let Some((session, created_ms)) = rng.pick(candidates) else { break };
-        let at_ms = workload.pick_use_ms(rng, created_ms);
-        let action = workload.mix.pick_action(rng);
+        let at_ms = workload.pick_use_time_ms(rng, created_ms);
+        let action = workload.request_mix.pick_action(rng);
         operations.push(workload.random_operation(rng, at_ms, session, action));
     }
     operations.sort_by_key(|operation| operation.at_ms);
@@ -64,20 +65,20 @@ enum BurstKind {
 struct OperationGenerator<'a> {
     shape: &'a ClusterShape,
     chaos_ms: u64,
-    mix: RequestMix,
+    request_mix: RequestMix,
 }
 
 impl OperationGenerator<'_> {
-    fn pick_creation_ms(&self, rng: &mut PlanRng) -> u64 {
-        let latest_ms = if rng.chance(70) { self.chaos_ms / 10 } else { self.chaos_ms * 7 / 10 };
-        rng.uniform(0, latest_ms)
+    fn pick_creation_time_ms(&self, rng: &mut PlanRng) -> u64 {
+        let latest_ms = if rng.sample_bool_percent(70) { self.chaos_ms / 10 } else { self.chaos_ms * 7 / 10 };
+        rng.sample_uniform(0, latest_ms)
     }
 
     /// Picks a time at which to use a session, between its creation at `created_ms` and the end of the
     /// workload.
-    fn pick_use_ms(&self, rng: &mut PlanRng, created_ms: u64) -> u64 {
+    fn pick_use_time_ms(&self, rng: &mut PlanRng, created_ms: u64) -> u64 {
         // Most creates complete within half a second.
-        rng.uniform((created_ms + 500).min(self.chaos_ms - 1), self.chaos_ms - 1)
+        rng.sample_uniform((created_ms + 500).min(self.chaos_ms - 1), self.chaos_ms - 1)
     }
 
     fn random_operation(
@@ -89,24 +90,29 @@ impl OperationGenerator<'_> {
     ) -> PlannedOperation {
         PlannedOperation {
             at_ms,
-            client: rng.uniform(0, u64::from(self.shape.clients) - 1) as u16,
+            client: rng.sample_uniform(0, u64::from(self.shape.clients) - 1) as u16,
             session,
             action,
-            consistency: self.mix.pick_consistency(rng),
-            durability: self.mix.pick_durability(rng),
-            token: self.mix.pick_token(rng),
-            shows: self.mix.pick_presented_id(rng),
-            repeated: self.mix.should_retry(rng, action),
-            timeout_ms: rng.log_uniform(200, 4_000),
+            consistency: self.request_mix.pick_consistency(rng),
+            durability: self.request_mix.pick_durability(rng),
+            token: self.request_mix.pick_causal_token_choice(rng),
+            shows: self.request_mix.pick_presented_id(rng),
+            repeated: self.request_mix.should_retry(rng, action),
+            timeout_ms: rng.sample_log_uniform(200, 4_000),
         }
     }
 
     /// Generates a logout or another write to a session, plus competing requests from other clients that
     /// start within 15 milliseconds of it.
-    fn generate_race(&self, rng: &mut PlanRng, session: SessionId, created_ms: u64) -> Vec<PlannedOperation> {
-        let at_ms = self.pick_use_ms(rng, created_ms);
+    fn generate_racing_operations(
+        &self,
+        rng: &mut PlanRng,
+        session: SessionId,
+        created_ms: u64,
+    ) -> Vec<PlannedOperation> {
+        let at_ms = self.pick_use_time_ms(rng, created_ms);
         let member = 0;
-        let rotate = Action::Rotate { grace_ms: pick_grace_ms(rng) };
+        let rotate = Action::Rotate { grace_ms: pick_rotation_grace_ms(rng) };
         let action = rng.pick_weighted(&[
             (Action::Revoke, 6),
             (Action::RemoveMember { member }, 2),
@@ -117,9 +123,9 @@ impl OperationGenerator<'_> {
         let first = self.random_operation(rng, at_ms, session, action.unwrap_or(Action::Revoke));
         let regions = self.shape.regions.len() as u64;
         let mut race = vec![first];
-        for step in 1..=rng.uniform(1, 4) {
-            let near_ms = (at_ms + rng.uniform(0, 30)).saturating_sub(15).min(self.chaos_ms - 1);
-            let rotate = Action::Rotate { grace_ms: pick_grace_ms(rng) };
+        for step in 1..=rng.sample_uniform(1, 4) {
+            let near_ms = (at_ms + rng.sample_uniform(0, 30)).saturating_sub(15).min(self.chaos_ms - 1);
+            let rotate = Action::Rotate { grace_ms: pick_rotation_grace_ms(rng) };
             let action = rng.pick_weighted(&[
                 (Action::Touch, 3),
                 (Action::Set { field: 0 }, 3),
@@ -144,8 +150,8 @@ impl OperationGenerator<'_> {
         session: SessionId,
         created_ms: u64,
     ) -> Vec<PlannedOperation> {
-        let at_ms = self.pick_use_ms(rng, created_ms);
-        let duration_ms = rng.log_uniform(10, 300);
+        let at_ms = self.pick_use_time_ms(rng, created_ms);
+        let duration_ms = rng.sample_log_uniform(10, 300);
         let kind = rng.pick_or(
             &[
                 BurstKind::RegionalQuorum,
@@ -155,16 +161,16 @@ impl OperationGenerator<'_> {
             ],
             BurstKind::MixedConsistency,
         );
-        let region = rng.uniform(0, self.shape.regions.len() as u64 - 1) as usize;
+        let region = rng.sample_uniform(0, self.shape.regions.len() as u64 - 1) as usize;
         let (local_clients, remote_clients): (Vec<u16>, Vec<u16>) =
             (0..self.shape.clients).partition(|client| self.shape.region_of_client(*client) == region);
         let reads_percent = rng.pick_or(&[20, 50], 50);
-        let request_count = rng.uniform(8, 40);
+        let request_count = rng.sample_uniform(8, 40);
         (0..request_count)
             .map(|_| {
-                let is_read = rng.chance(reads_percent);
-                let action = if is_read { Action::Read } else { self.mix.pick_action(rng) };
-                let near_ms = (at_ms + rng.uniform(0, duration_ms)).min(self.chaos_ms - 1);
+                let is_read = rng.sample_bool_percent(reads_percent);
+                let action = if is_read { Action::Read } else { self.request_mix.pick_action(rng) };
+                let near_ms = (at_ms + rng.sample_uniform(0, duration_ms)).min(self.chaos_ms - 1);
                 let request = self.random_operation(rng, near_ms, session, action);
                 let (clients, consistency) = match kind {
                     BurstKind::RegionalQuorum => (&local_clients, Consistency::LocalQuorum),
@@ -174,8 +180,8 @@ impl OperationGenerator<'_> {
                 };
                 // Keep timeouts short, because each client's later requests queue behind these.
                 let timeout_ms = match consistency {
-                    Consistency::All | Consistency::EachQuorum => rng.uniform(300, 1_000),
-                    Consistency::LocalOne | Consistency::LocalQuorum => rng.uniform(100, 300),
+                    Consistency::All | Consistency::EachQuorum => rng.sample_uniform(300, 1_000),
+                    Consistency::LocalOne | Consistency::LocalQuorum => rng.sample_uniform(100, 300),
                 };
                 let client = rng.pick_or(clients, request.client);
                 PlannedOperation { client, consistency, token: TokenChoice::None, timeout_ms, ..request }

@@ -3,17 +3,19 @@
 //! The load is light, so it is concentrated in bursts in which several nodes contend for one key. Most bursts
 //! occur near the start or end of a fault.
 
-use super::super::redis::{ClientTask, Command, Key, KeyKind, SLOT_COUNT, ScheduledTask};
+use super::super::redis::{
+    KeyKind, RedisClientTask, SLOTS_PER_HASH_OR_SET, ScheduledRedisTask, WorkloadCommand, WorkloadKey,
+};
 use super::super::{Fault, Level, Plan, PlannedFault};
 use super::rng::{PlanRng, RngStream};
 
 /// A predefined scenario has Redis clients if its name starts with this prefix.
-const SCENARIO_PREFIX: &str = "redis-";
+const REDIS_SCENARIO_PREFIX: &str = "redis-";
 /// The interval at which the workload switches to new keys. Fresh keys keep the checks effective, because a
 /// key that a fault has affected may be exempt from some checks for the rest of the run.
 const KEY_LIFETIME_MS: u64 = 12_000;
 /// The time window within which the competing writers of one key start, in milliseconds.
-const BURST_MS: u64 = 15;
+const BURST_START_WINDOW_MS: u64 = 15;
 
 const KEY_KIND_WEIGHTS: &[(KeyKind, u64)] = &[
     (KeyKind::Text, 5),
@@ -29,13 +31,13 @@ const KEY_KIND_WEIGHTS: &[(KeyKind, u64)] = &[
 /// The workload is derived from the plan's seed, regions and faults. Each fault has its own random number
 /// generator, so removing one fault from a plan does not change the tasks around the other faults.
 #[must_use]
-pub fn generate_redis_tasks(plan: &Plan) -> Vec<ScheduledTask> {
+pub fn generate_redis_tasks(plan: &Plan) -> Vec<ScheduledRedisTask> {
     if !has_redis_workload(plan) {
         return Vec::new();
     }
-    let mut tasks = TaskGenerator::new(plan, 0).background_tasks();
+    let mut tasks = RedisTaskGenerator::new(plan, 0).generate_background_tasks();
     for planned in &plan.faults {
-        tasks.extend(TaskGenerator::new(plan, planned.at_ms + 1).tasks_around_fault(planned));
+        tasks.extend(RedisTaskGenerator::new(plan, planned.at_ms + 1).generate_tasks_around_fault(planned));
     }
     tasks.retain(|scheduled| scheduled.at_ms < plan.chaos_ms);
     tasks.sort_by_key(|scheduled| scheduled.at_ms);
@@ -45,39 +47,40 @@ pub fn generate_redis_tasks(plan: &Plan) -> Vec<ScheduledTask> {
 /// Returns whether a plan has Redis clients, and so whether [`generate_redis_tasks`] generates any tasks.
 #[must_use]
 pub fn has_redis_workload(plan: &Plan) -> bool {
-    plan.level == Level::Full && plan.scenario.as_ref().is_none_or(|name| name.starts_with(SCENARIO_PREFIX))
+    plan.level == Level::Full
+        && plan.scenario.as_ref().is_none_or(|name| name.starts_with(REDIS_SCENARIO_PREFIX))
 }
 
-struct TaskGenerator<'a> {
+struct RedisTaskGenerator<'a> {
     plan: &'a Plan,
     rng: PlanRng,
-    tasks: Vec<ScheduledTask>,
+    tasks: Vec<ScheduledRedisTask>,
 }
 
-impl<'a> TaskGenerator<'a> {
+impl<'a> RedisTaskGenerator<'a> {
     fn new(plan: &'a Plan, salt: u64) -> Self {
-        let rng = PlanRng::new(plan.version, plan.seed ^ (salt << 32), plan.level, RngStream::Redis);
+        let rng = PlanRng::new(plan.version, plan.seed ^ (salt << 32), plan.level, RngStream::RedisWorkload);
         Self { plan, rng, tasks: Vec::new() }
     }
 
     /// Generates the tasks that run throughout the workload, regardless of faults: competing writes to one
     /// key, and logouts that race with saves.
-    fn background_tasks(mut self) -> Vec<ScheduledTask> {
+    fn generate_background_tasks(mut self) -> Vec<ScheduledRedisTask> {
         let mut at_ms = 0;
         while at_ms < self.plan.chaos_ms {
-            at_ms += self.rng.uniform(300, 1_700);
+            at_ms += self.rng.sample_uniform(300, 1_700);
             let region = self.pick_region();
-            match self.rng.uniform(1, 10) {
+            match self.rng.sample_uniform(1, 10) {
                 1..=2 => self.schedule_logout_race(at_ms, region),
                 3..=5 => {
                     let kind = self.rng.pick_or(&[KeyKind::Text, KeyKind::Hash, KeyKind::Set], KeyKind::Text);
-                    let key = Key { kind, home_region: None, number: at_ms / KEY_LIFETIME_MS };
+                    let key = WorkloadKey { kind, sole_writer_region: None, number: at_ms / KEY_LIFETIME_MS };
                     let other = self.pick_region();
                     self.schedule_burst(at_ms, region, key);
                     self.schedule_burst(at_ms, other, key);
                 }
                 _ => {
-                    let key = self.pick_regional_key(at_ms, region);
+                    let key = self.pick_single_region_key(at_ms, region);
                     self.schedule_burst(at_ms, region, key);
                 }
             }
@@ -86,42 +89,42 @@ impl<'a> TaskGenerator<'a> {
     }
 
     /// Generates tasks that use one key just before a fault, during the failover, and as the fault ends.
-    fn tasks_around_fault(mut self, planned: &PlannedFault) -> Vec<ScheduledTask> {
+    fn generate_tasks_around_fault(mut self, planned: &PlannedFault) -> Vec<ScheduledRedisTask> {
         let start_ms = planned.at_ms;
         let end_ms = start_ms + planned.lasts_ms;
-        let region = self.region_for_fault(&planned.fault);
-        let key = self.pick_regional_key(start_ms, region);
-        let during_ms = start_ms + self.rng.uniform(20, planned.lasts_ms.min(1_200));
-        self.schedule_burst(during_ms, region, key);
+        let region_index = self.region_for_fault(&planned.fault);
+        let key = self.pick_single_region_key(start_ms, region_index);
+        let during_ms = start_ms + self.rng.sample_uniform(20, planned.lasts_ms.min(1_200));
+        self.schedule_burst(during_ms, region_index, key);
         if matches!(planned.fault, Fault::RegionCut { .. }) {
-            self.schedule_logout_race(start_ms.saturating_sub(600), region);
+            self.schedule_logout_race(start_ms.saturating_sub(600), region_index);
         }
         let is_minor = matches!(
             planned.fault,
             Fault::OneWay { .. } | Fault::Clog { .. } | Fault::Delay { .. } | Fault::ClockDrift { .. }
         );
         if !is_minor {
-            let before_ms = start_ms.saturating_sub(self.rng.uniform(10, 80));
-            self.schedule_burst(before_ms, region, key);
+            let before_ms = start_ms.saturating_sub(self.rng.sample_uniform(10, 80));
+            self.schedule_burst(before_ms, region_index, key);
             // Send a read to each of three nodes just before the fault ends, so that a paused node finds one
             // waiting when it resumes.
             for node_selector in 0..3 {
-                let task = ClientTask::Pipeline(vec![(key, Command::Read)]);
-                self.tasks.push(ScheduledTask {
+                let task = RedisClientTask::Pipeline(vec![(key, WorkloadCommand::Read)]);
+                self.tasks.push(ScheduledRedisTask {
                     at_ms: end_ms.saturating_sub(30),
-                    region,
+                    region_index,
                     node_selector,
                     task,
                 });
             }
-            let after_ms = end_ms + self.rng.log_uniform(10, 2_000);
-            self.schedule_burst(after_ms, region, key);
+            let after_ms = end_ms + self.rng.sample_log_uniform(10, 2_000);
+            self.schedule_burst(after_ms, region_index, key);
         }
         self.tasks
     }
 
     fn pick_region(&mut self) -> usize {
-        self.rng.uniform(0, self.plan.shape.regions.len() as u64 - 1) as usize
+        self.rng.sample_uniform(0, self.plan.shape.regions.len() as u64 - 1) as usize
     }
 
     /// Returns the region that a fault targets, or a random region if the fault names no single region or
@@ -133,64 +136,66 @@ impl<'a> TaskGenerator<'a> {
             return usize::from(*region);
         }
         let node_and_region =
-            self.plan.shape.nodes_with_regions().find(|(node, _)| Some(*node) == fault.node());
+            self.plan.shape.nodes_with_regions().find(|(node, _)| Some(*node) == fault.target_node());
         node_and_region.map_or_else(|| self.pick_region(), |(_, region)| region)
     }
 
-    fn pick_regional_key(&mut self, at_ms: u64, region: usize) -> Key {
+    fn pick_single_region_key(&mut self, at_ms: u64, region: usize) -> WorkloadKey {
         let kind = self.rng.pick_weighted(KEY_KIND_WEIGHTS).unwrap_or(KeyKind::Text);
-        Key { kind, home_region: Some(region), number: at_ms / KEY_LIFETIME_MS }
+        WorkloadKey { kind, sole_writer_region: Some(region), number: at_ms / KEY_LIFETIME_MS }
     }
 
-    fn schedule(&mut self, at_ms: u64, region: usize, task: ClientTask) {
+    fn schedule_task(&mut self, at_ms: u64, region_index: usize, task: RedisClientTask) {
         // 60 is a multiple of every region size, so each node is equally likely to be selected.
-        let node_selector = self.rng.uniform(0, 59) as usize;
-        self.tasks.push(ScheduledTask { at_ms, region, node_selector, task });
+        let node_selector = self.rng.sample_uniform(0, 59) as usize;
+        self.tasks.push(ScheduledRedisTask { at_ms, region_index, node_selector, task });
     }
 
-    fn schedule_burst(&mut self, at_ms: u64, region: usize, key: Key) {
-        let writers = if key.home_region.is_some() { 2 } else { 1 };
+    fn schedule_burst(&mut self, at_ms: u64, region: usize, key: WorkloadKey) {
+        let writers = if key.sole_writer_region.is_some() { 2 } else { 1 };
         for _ in 0..writers {
-            let start_ms = at_ms + self.rng.uniform(0, BURST_MS);
+            let start_ms = at_ms + self.rng.sample_uniform(0, BURST_START_WINDOW_MS);
             let task = self.pick_task(key);
-            self.schedule(start_ms, region, task);
+            self.schedule_task(start_ms, region, task);
         }
-        let read_ms = at_ms + self.rng.log_uniform(10, 300);
-        self.schedule(read_ms, region, ClientTask::Pipeline(vec![(key, Command::Read)]));
+        let read_ms = at_ms + self.rng.sample_log_uniform(10, 300);
+        self.schedule_task(read_ms, region, RedisClientTask::Pipeline(vec![(key, WorkloadCommand::Read)]));
     }
 
-    fn pick_task(&mut self, key: Key) -> ClientTask {
+    fn pick_task(&mut self, key: WorkloadKey) -> RedisClientTask {
         match key.kind {
-            KeyKind::Lock => ClientTask::Lock(key, self.rng.log_uniform(10, 400)),
-            KeyKind::Pair if self.rng.chance(50) => ClientTask::Transfer(key),
+            KeyKind::Lock => RedisClientTask::HoldLock(key, self.rng.sample_log_uniform(10, 400)),
+            KeyKind::Pair if self.rng.sample_bool_percent(50) => RedisClientTask::SetPairWithWatch(key),
             _ => {
-                let mut commands = vec![(key, self.pick_write(key))];
-                if self.rng.chance(30) {
-                    let counter = Key { kind: KeyKind::Counter, ..key };
-                    commands.extend(key.home_region.map(|_| (counter, Command::Increment)));
-                    commands.push((key, self.pick_write(key)));
-                    commands.push((key, Command::Read));
+                let mut commands = vec![(key, self.pick_write_command(key))];
+                if self.rng.sample_bool_percent(30) {
+                    let counter = WorkloadKey { kind: KeyKind::Counter, ..key };
+                    commands.extend(key.sole_writer_region.map(|_| (counter, WorkloadCommand::Increment)));
+                    commands.push((key, self.pick_write_command(key)));
+                    commands.push((key, WorkloadCommand::Read));
                 }
-                ClientTask::Pipeline(commands)
+                RedisClientTask::Pipeline(commands)
             }
         }
     }
 
-    fn pick_write(&mut self, key: Key) -> Command {
-        let slot = self.rng.uniform(0, u64::from(SLOT_COUNT) - 1) as u8;
-        let roll = self.rng.uniform(1, 100);
+    fn pick_write_command(&mut self, key: WorkloadKey) -> WorkloadCommand {
+        let slot = self.rng.sample_uniform(0, u64::from(SLOTS_PER_HASH_OR_SET) - 1) as u8;
+        let roll = self.rng.sample_uniform(1, 100);
         match (key.kind, roll) {
-            (KeyKind::Counter, _) => Command::Increment,
-            (KeyKind::Pair, ..=50) => Command::TransferInMulti,
-            (KeyKind::Pair, _) => Command::TransferInScript,
-            (KeyKind::Hash | KeyKind::Set, ..=70) => Command::PutSlot(slot),
-            (KeyKind::Hash | KeyKind::Set, ..=90) => Command::RemoveSlot(slot),
-            (KeyKind::Hash | KeyKind::Set, _) | (_, ..=15) => Command::Delete,
-            (_, ..=30) => Command::GetDel,
-            (_, ..=50) => Command::GetSet,
-            (_, ..=60) => Command::SetIfAbsent(None),
-            (_, ..=72) if key.home_region.is_some() => Command::Set(Some(self.rng.uniform(1_200, 3_000))),
-            _ => Command::Set(None),
+            (KeyKind::Counter, _) => WorkloadCommand::Increment,
+            (KeyKind::Pair, ..=50) => WorkloadCommand::SetPairInMulti,
+            (KeyKind::Pair, _) => WorkloadCommand::SetPairInScript,
+            (KeyKind::Hash | KeyKind::Set, ..=70) => WorkloadCommand::PutFieldOrMember(slot),
+            (KeyKind::Hash | KeyKind::Set, ..=90) => WorkloadCommand::RemoveFieldOrMember(slot),
+            (KeyKind::Hash | KeyKind::Set, _) | (_, ..=15) => WorkloadCommand::Delete,
+            (_, ..=30) => WorkloadCommand::GetDel,
+            (_, ..=50) => WorkloadCommand::GetSet,
+            (_, ..=60) => WorkloadCommand::SetIfAbsent(None),
+            (_, ..=72) if key.sole_writer_region.is_some() => {
+                WorkloadCommand::Set(Some(self.rng.sample_uniform(1_200, 3_000)))
+            }
+            _ => WorkloadCommand::Set(None),
         }
     }
 
@@ -198,17 +203,21 @@ impl<'a> TaskGenerator<'a> {
     /// a later request.
     fn schedule_logout_race(&mut self, at_ms: u64, region: usize) {
         let kind = self.rng.pick_or(&[KeyKind::ExpressSession, KeyKind::PhpSession], KeyKind::PhpSession);
-        let key = Key { kind, home_region: None, number: at_ms };
-        let other = if self.rng.chance(50) { region } else { self.pick_region() };
-        let save_ms = self.rng.uniform(200, 800);
-        let logout_ms = at_ms + self.rng.uniform(500, 900);
-        self.schedule(at_ms, region, ClientTask::Pipeline(vec![(key, Command::Set(None))]));
-        self.schedule(at_ms + 400, other, ClientTask::WebRequest(key, save_ms));
-        self.schedule(logout_ms, region, ClientTask::Pipeline(vec![(key, Command::Delete)]));
-        let later = match self.rng.chance(40) {
-            true => ClientTask::WebRequest(key, 10),
-            false => ClientTask::Pipeline(vec![(key, Command::Read)]),
+        let key = WorkloadKey { kind, sole_writer_region: None, number: at_ms };
+        let other = if self.rng.sample_bool_percent(50) { region } else { self.pick_region() };
+        let save_ms = self.rng.sample_uniform(200, 800);
+        let logout_ms = at_ms + self.rng.sample_uniform(500, 900);
+        self.schedule_task(at_ms, region, RedisClientTask::Pipeline(vec![(key, WorkloadCommand::Set(None))]));
+        self.schedule_task(at_ms + 400, other, RedisClientTask::WebRequest(key, save_ms));
+        self.schedule_task(
+            logout_ms,
+            region,
+            RedisClientTask::Pipeline(vec![(key, WorkloadCommand::Delete)]),
+        );
+        let later = match self.rng.sample_bool_percent(40) {
+            true => RedisClientTask::WebRequest(key, 10),
+            false => RedisClientTask::Pipeline(vec![(key, WorkloadCommand::Read)]),
         };
-        self.schedule(at_ms + 1_500, region, later);
+        self.schedule_task(at_ms + 1_500, region, later);
     }
 }

@@ -7,15 +7,15 @@ use super::rng::PlanRng;
 #[derive(Clone, Copy)]
 enum ActionKind {
     Create,
-    Set,
-    Remove,
-    Add,
-    AddMember,
-    RemoveMember,
+    SetAttribute,
+    RemoveAttribute,
+    AddToCounter,
+    AddSetMember,
+    RemoveSetMember,
     Login,
     LogOutEverywhere,
     Touch,
-    Rotate,
+    RotateId,
     Revoke,
     Read,
 }
@@ -24,27 +24,27 @@ enum ActionKind {
 pub(super) struct RequestMix {
     action_weights: Vec<(ActionKind, u64)>,
     consistency_weights: Vec<(Consistency, u64)>,
-    synced_percent: u64,
-    token_weights: Vec<(TokenChoice, u64)>,
+    synced_write_percent: u64,
+    causal_token_weights: Vec<(TokenChoice, u64)>,
     retry_percent: u64,
     previous_id_percent: u64,
     /// The number of distinct names from which actions choose their attribute, set member or principal.
-    name_count: u64,
+    distinct_name_count: u64,
 }
 
 impl RequestMix {
     pub(super) fn generate(rng: &mut PlanRng) -> Self {
         let kinds = [
             (ActionKind::Create, 2),
-            (ActionKind::Set, 20),
-            (ActionKind::Remove, 4),
-            (ActionKind::Add, 10),
-            (ActionKind::AddMember, 8),
-            (ActionKind::RemoveMember, 4),
+            (ActionKind::SetAttribute, 20),
+            (ActionKind::RemoveAttribute, 4),
+            (ActionKind::AddToCounter, 10),
+            (ActionKind::AddSetMember, 8),
+            (ActionKind::RemoveSetMember, 4),
             (ActionKind::Login, 5),
             (ActionKind::LogOutEverywhere, 1),
             (ActionKind::Touch, 10),
-            (ActionKind::Rotate, 4),
+            (ActionKind::RotateId, 4),
             (ActionKind::Revoke, 3),
             (ActionKind::Read, 40),
         ];
@@ -58,31 +58,31 @@ impl RequestMix {
         Self {
             action_weights: kinds.collect(),
             consistency_weights: pick_consistency_weights(rng),
-            synced_percent: rng.pick_or(&[0, 30, 50, 100], 50),
-            token_weights: pick_token_weights(rng),
+            synced_write_percent: rng.pick_or(&[0, 30, 50, 100], 50),
+            causal_token_weights: pick_token_weights(rng),
             retry_percent: rng.pick_or(&[0, 10, 30], 0),
             previous_id_percent: rng.pick_or(&[0, 5, 25], 5),
-            name_count: rng.uniform(1, 4),
+            distinct_name_count: rng.sample_uniform(1, 4),
         }
     }
 
     pub(super) fn pick_action(&self, rng: &mut PlanRng) -> Action {
         let kind = rng.pick_weighted(&self.action_weights).unwrap_or(ActionKind::Read);
-        let mut pick_name = || rng.uniform(0, self.name_count - 1) as u8;
+        let mut pick_name = || rng.sample_uniform(0, self.distinct_name_count - 1) as u8;
         match kind {
             ActionKind::Create => Action::Create,
-            ActionKind::Set => Action::Set { field: pick_name() },
-            ActionKind::Remove => Action::Remove { field: pick_name() },
-            ActionKind::AddMember => Action::AddMember { member: pick_name() },
-            ActionKind::RemoveMember => Action::RemoveMember { member: pick_name() },
+            ActionKind::SetAttribute => Action::Set { field: pick_name() },
+            ActionKind::RemoveAttribute => Action::Remove { field: pick_name() },
+            ActionKind::AddSetMember => Action::AddMember { member: pick_name() },
+            ActionKind::RemoveSetMember => Action::RemoveMember { member: pick_name() },
             ActionKind::Login => Action::Login { principal: pick_name() },
             ActionKind::LogOutEverywhere => Action::LogOutEverywhere { principal: pick_name() },
-            ActionKind::Add => match rng.uniform_signed(20) as i32 {
+            ActionKind::AddToCounter => match rng.sample_uniform_signed(20) as i32 {
                 0 => Action::Add { amount: 1 },
                 amount => Action::Add { amount },
             },
             ActionKind::Touch => Action::Touch,
-            ActionKind::Rotate => Action::Rotate { grace_ms: pick_grace_ms(rng) },
+            ActionKind::RotateId => Action::Rotate { grace_ms: pick_rotation_grace_ms(rng) },
             ActionKind::Revoke => Action::Revoke,
             ActionKind::Read => Action::Read,
         }
@@ -93,26 +93,30 @@ impl RequestMix {
     }
 
     pub(super) fn pick_durability(&self, rng: &mut PlanRng) -> Durability {
-        if rng.chance(self.synced_percent) { Durability::Synced } else { Durability::Buffered }
+        if rng.sample_bool_percent(self.synced_write_percent) {
+            Durability::Synced
+        } else {
+            Durability::Buffered
+        }
     }
 
-    pub(super) fn pick_token(&self, rng: &mut PlanRng) -> TokenChoice {
-        rng.pick_weighted(&self.token_weights).unwrap_or(TokenChoice::None)
+    pub(super) fn pick_causal_token_choice(&self, rng: &mut PlanRng) -> TokenChoice {
+        rng.pick_weighted(&self.causal_token_weights).unwrap_or(TokenChoice::None)
     }
 
     pub(super) fn pick_presented_id(&self, rng: &mut PlanRng) -> IdChoice {
-        if rng.chance(self.previous_id_percent) { IdChoice::Before } else { IdChoice::Newest }
+        if rng.sample_bool_percent(self.previous_id_percent) { IdChoice::Before } else { IdChoice::Newest }
     }
 
     pub(super) fn should_retry(&self, rng: &mut PlanRng, action: Action) -> bool {
-        action.is_write() && rng.chance(self.retry_percent)
+        action.is_write() && rng.sample_bool_percent(self.retry_percent)
     }
 }
 
 /// Picks how long a session's old ID stays valid after a rotation: either 0, as at a login, or long enough
 /// for in-flight requests.
-pub(super) fn pick_grace_ms(rng: &mut PlanRng) -> u32 {
-    if rng.chance(50) { 0 } else { rng.log_uniform(200, 30_000) as u32 }
+pub(super) fn pick_rotation_grace_ms(rng: &mut PlanRng) -> u32 {
+    if rng.sample_bool_percent(50) { 0 } else { rng.sample_log_uniform(200, 30_000) as u32 }
 }
 
 fn pick_consistency_weights(rng: &mut PlanRng) -> Vec<(Consistency, u64)> {

@@ -13,8 +13,8 @@ pub(super) struct NodeReservations(Vec<(NodeId, u64, u64)>);
 
 impl NodeReservations {
     /// Returns whether all nodes that a fault needs are unreserved for the fault's whole duration.
-    pub(super) fn is_available(&self, planned: &PlannedFault, shape: &ClusterShape) -> bool {
-        let (from_ms, until_ms) = span_ms(planned);
+    pub(super) fn are_nodes_available_for(&self, planned: &PlannedFault, shape: &ClusterShape) -> bool {
+        let (from_ms, until_ms) = reservation_span_ms(planned);
         let nodes = required_nodes(&planned.fault, shape);
         let conflicts = |(reserved, from, until): &(NodeId, u64, u64)| {
             nodes.contains(reserved) && *from <= until_ms && from_ms <= *until
@@ -23,10 +23,10 @@ impl NodeReservations {
     }
 
     /// Reserves a fault's nodes for its duration, or permanently if the fault destroys them.
-    pub(super) fn reserve(&mut self, planned: &PlannedFault, shape: &ClusterShape) {
+    pub(super) fn reserve_nodes_for(&mut self, planned: &PlannedFault, shape: &ClusterShape) {
         // Cloning a disk does not disturb the original node, so it stays available to other faults.
         if !matches!(planned.fault, Fault::ClonedDisk { .. }) {
-            let (from_ms, until_ms) = span_ms(planned);
+            let (from_ms, until_ms) = reservation_span_ms(planned);
             self.0.extend(
                 required_nodes(&planned.fault, shape).into_iter().map(|node| (node, from_ms, until_ms)),
             );
@@ -34,8 +34,9 @@ impl NodeReservations {
     }
 }
 
-fn span_ms(planned: &PlannedFault) -> (u64, u64) {
-    let until_ms = if is_permanent(&planned.fault) { u64::MAX } else { planned.at_ms + planned.lasts_ms };
+fn reservation_span_ms(planned: &PlannedFault) -> (u64, u64) {
+    let until_ms =
+        if destroys_nodes_permanently(&planned.fault) { u64::MAX } else { planned.at_ms + planned.lasts_ms };
     (planned.at_ms, until_ms)
 }
 
@@ -54,11 +55,11 @@ fn required_nodes(fault: &Fault, shape: &ClusterShape) -> Vec<NodeId> {
         }
         Fault::ZoneLoss { node } => shape.nodes_in_same_zone(*node),
         Fault::NodesMoved { nodes } => nodes.clone(),
-        _ => fault.node().into_iter().collect(),
+        _ => fault.target_node().into_iter().collect(),
     }
 }
 
-fn is_permanent(fault: &Fault) -> bool {
+fn destroys_nodes_permanently(fault: &Fault) -> bool {
     matches!(
         fault,
         Fault::RegionLost { .. }
@@ -87,15 +88,15 @@ mod tests {
         let other = NodeId(1);
         let mut reservations = NodeReservations::default();
         let is_free = |reservations: &NodeReservations, at_ms, lasts_ms, fault| {
-            reservations.is_available(&planned_fault(at_ms, lasts_ms, fault), &shape)
+            reservations.are_nodes_available_for(&planned_fault(at_ms, lasts_ms, fault), &shape)
         };
-        reservations.reserve(&planned_fault(10, 10, Fault::Pause { node }), &shape);
+        reservations.reserve_nodes_for(&planned_fault(10, 10, Fault::Pause { node }), &shape);
         assert!(!is_free(&reservations, 15, 1, Fault::DiskFull { node }));
         assert!(!is_free(&reservations, 5, 10, Fault::ClonedDisk { node }), "it does not run");
         assert!(is_free(&reservations, 15, 1, Fault::DiskFull { node: other }));
         assert!(is_free(&reservations, 15, 1, Fault::SlowDisk { node, by_ms: 1 }));
         assert!(is_free(&reservations, 30, 1, Fault::Pause { node }));
-        reservations.reserve(&planned_fault(30, 1, Fault::RegionLost { region: 0 }), &shape);
+        reservations.reserve_nodes_for(&planned_fault(30, 1, Fault::RegionLost { region: 0 }), &shape);
         assert!(!is_free(&reservations, 50, 1, Fault::Pause { node }), "it is gone for good");
         assert!(is_free(&reservations, 0, 5, Fault::Pause { node }));
     }

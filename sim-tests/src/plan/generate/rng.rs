@@ -8,11 +8,11 @@ use super::super::Level;
 /// Selects an independent stream of random numbers. Each part of a plan has its own stream.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum RngStream {
-    Shape,
+    ClusterShape,
     Faults,
     Operations,
-    Policy,
-    Redis,
+    SessionPolicy,
+    RedisWorkload,
 }
 
 /// A deterministic random number generator, with helpers for the distributions that plans use.
@@ -28,23 +28,23 @@ impl PlanRng {
             Level::Full => 2,
         };
         bytes[13] = match stream {
-            RngStream::Shape => 1,
+            RngStream::ClusterShape => 1,
             RngStream::Faults => 2,
             RngStream::Operations => 3,
-            RngStream::Policy => 4,
-            RngStream::Redis => 5,
+            RngStream::SessionPolicy => 4,
+            RngStream::RedisWorkload => 5,
         };
         Self(StdRng::from_seed(bytes))
     }
 
     /// Returns a uniformly distributed number from `min` to `max`, inclusive.
-    pub(super) fn uniform(&mut self, min: u64, max: u64) -> u64 {
+    pub(super) fn sample_uniform(&mut self, min: u64, max: u64) -> u64 {
         self.0.random_range(min..=max.max(min))
     }
 
     /// Returns a log-uniformly distributed number from `min` to `max`, so every order of magnitude is equally
     /// likely.
-    pub(super) fn log_uniform(&mut self, min: u64, max: u64) -> u64 {
+    pub(super) fn sample_log_uniform(&mut self, min: u64, max: u64) -> u64 {
         let low = min.max(1) as f64;
         let high = max.max(min).max(1) as f64;
         let sample = (low.ln() + (high.ln() - low.ln()) * self.0.random::<f64>()).exp();
@@ -52,19 +52,19 @@ impl PlanRng {
     }
 
     /// Returns true with a probability of `percent` percent.
-    pub(super) fn chance(&mut self, percent: u64) -> bool {
-        self.uniform(1, 100) <= percent
+    pub(super) fn sample_bool_percent(&mut self, percent: u64) -> bool {
+        self.sample_uniform(1, 100) <= percent
     }
 
     /// Returns a uniformly distributed number from `-max` to `max`, inclusive.
-    pub(super) fn uniform_signed(&mut self, max: i64) -> i64 {
+    pub(super) fn sample_uniform_signed(&mut self, max: i64) -> i64 {
         self.0.random_range(-max..=max)
     }
 
     /// Picks a random item, or returns `None` if `items` is empty.
     pub(super) fn pick<T: Copy>(&mut self, items: &[T]) -> Option<T> {
         let last = items.len().checked_sub(1)?;
-        items.get(self.uniform(0, last as u64) as usize).copied()
+        items.get(self.sample_uniform(0, last as u64) as usize).copied()
     }
 
     /// Picks a random item, or returns `default` if `items` is empty.
@@ -76,7 +76,7 @@ impl PlanRng {
     /// zero.
     pub(super) fn pick_weighted<T: Copy>(&mut self, items: &[(T, u64)]) -> Option<T> {
         let sum: u64 = items.iter().map(|(_, weight)| weight).sum();
-        let mut remaining = self.uniform(1, sum.max(1));
+        let mut remaining = self.sample_uniform(1, sum.max(1));
         items.iter().find_map(|&(value, weight)| {
             if weight >= remaining {
                 return Some(value);

@@ -4,7 +4,7 @@ use super::super::{ClusterShape, LatencyRange, Level, RegionShape};
 use super::rng::PlanRng;
 
 const REGION_NAMES: [&str; 4] = ["eu", "us", "ap", "sa"];
-const BLOCK_BYTES_MIN: usize = 1 << 10;
+const LOG_BLOCK_BYTES_MIN: usize = 1 << 10;
 const CLOCK_OFFSET_MS_MAX: u64 = 500;
 
 pub(super) fn generate_shape(rng: &mut PlanRng, level: Level, chaos_ms: u64) -> ClusterShape {
@@ -13,13 +13,16 @@ pub(super) fn generate_shape(rng: &mut PlanRng, level: Level, chaos_ms: u64) -> 
     // Two clocks that are each off by at most half of the permitted offset stay within that offset of each
     // other.
     let offset_ms_max = (CLOCK_OFFSET_MS_MAX / 2) as i64;
-    let offset_ms_max = if rng.chance(20) { 0 } else { offset_ms_max };
-    let clock_offsets_ms = (0..nodes).map(|_| rng.uniform_signed(offset_ms_max)).collect();
-    let block_bytes_max =
-        if rng.chance(40) { BLOCK_BYTES_MIN } else { rng.log_uniform(1 << 10, 64 << 10) as usize };
-    let small_log = rng.chance(40);
-    let log_blocks = if small_log { rng.uniform(4, 8) } else { rng.log_uniform(16, 4_096) };
-    let (idle_timeout_ms, absolute_timeout_ms) = pick_timeouts_ms(rng, chaos_ms);
+    let offset_ms_max = if rng.sample_bool_percent(20) { 0 } else { offset_ms_max };
+    let clock_offsets_ms = (0..nodes).map(|_| rng.sample_uniform_signed(offset_ms_max)).collect();
+    let block_bytes_max = if rng.sample_bool_percent(40) {
+        LOG_BLOCK_BYTES_MIN
+    } else {
+        rng.sample_log_uniform(1 << 10, 64 << 10) as usize
+    };
+    let small_log = rng.sample_bool_percent(40);
+    let log_blocks = if small_log { rng.sample_uniform(4, 8) } else { rng.sample_log_uniform(16, 4_096) };
+    let (idle_timeout_ms, absolute_timeout_ms) = pick_idle_and_absolute_timeouts_ms(rng, chaos_ms);
     ClusterShape {
         replicas_per_region: pick_replicas_per_region(rng, &regions),
         regions,
@@ -29,22 +32,30 @@ pub(super) fn generate_shape(rng: &mut PlanRng, level: Level, chaos_ms: u64) -> 
         },
         lan: pick_latency_range(rng, (20, 200), 8),
         wan: pick_latency_range(rng, (4_000, 60_000), 3),
-        sessions: rng.uniform(6, 16) as u32,
+        sessions: rng.sample_uniform(6, 16) as u32,
         clients: match level {
-            Level::Core => rng.uniform(3, 9) as u16,
-            Level::Full => rng.uniform(3, 6) as u16,
+            Level::Core => rng.sample_uniform(3, 9) as u16,
+            Level::Full => rng.sample_uniform(3, 6) as u16,
         },
         idle_timeout_ms,
         absolute_timeout_ms,
         clock_offsets_ms,
         clock_offset_ms_max: CLOCK_OFFSET_MS_MAX,
-        sync_interval_ms: rng.uniform(20, 100),
-        checkpoint_interval_ms: rng.log_uniform(300, 5_000),
-        sweep_interval_ms: rng.log_uniform(500, 8_000),
-        removal_margin_ms: if rng.chance(50) { rng.log_uniform(200, 3_000) } else { 60_000 },
+        sync_interval_ms: rng.sample_uniform(20, 100),
+        checkpoint_interval_ms: rng.sample_log_uniform(300, 5_000),
+        sweep_interval_ms: rng.sample_log_uniform(500, 8_000),
+        removal_margin_ms: if rng.sample_bool_percent(50) {
+            rng.sample_log_uniform(200, 3_000)
+        } else {
+            60_000
+        },
         log_disk_bytes_max: log_blocks * block_bytes_max as u64,
         block_bytes_max,
-        cache_bytes_max: if rng.chance(40) { rng.log_uniform(2 << 10, 64 << 10) as usize } else { 64 << 20 },
+        cache_bytes_max: if rng.sample_bool_percent(40) {
+            rng.sample_log_uniform(2 << 10, 64 << 10) as usize
+        } else {
+            64 << 20
+        },
         buffer_bytes_max: match level {
             // The smallest buffers overflow if a peer stalls for a second.
             Level::Core => rng.pick_or(&[512, 4 << 10, 64 << 10, 16 << 20], 16 << 20),
@@ -61,20 +72,20 @@ pub(super) fn generate_shape(rng: &mut PlanRng, level: Level, chaos_ms: u64) -> 
 }
 
 /// Shrinks the replication log to the minimum allowed size, so that the log overflows during a node's outage.
-pub(super) fn shorten_log(shape: &mut ClusterShape) {
-    shape.block_bytes_max = BLOCK_BYTES_MIN;
-    shape.log_disk_bytes_max = 4 * BLOCK_BYTES_MIN as u64;
+pub(super) fn minimize_replication_log(shape: &mut ClusterShape) {
+    shape.block_bytes_max = LOG_BLOCK_BYTES_MIN;
+    shape.log_disk_bytes_max = 4 * LOG_BLOCK_BYTES_MIN as u64;
 }
 
 fn pick_regions(rng: &mut PlanRng, level: Level) -> Vec<RegionShape> {
     let mut nodes = match level {
         Level::Core => {
-            let regions = if rng.chance(75) { 3 } else { rng.pick_or(&[2, 4], 3) };
+            let regions = if rng.sample_bool_percent(75) { 3 } else { rng.pick_or(&[2, 4], 3) };
             let mut nodes = vec![2_u16; regions];
-            let target_count = rng.uniform(9, 15);
+            let target_count = rng.sample_uniform(9, 15);
             while u64::from(nodes.iter().sum::<u16>()) < target_count {
                 let smallest_count = nodes.iter().copied().min().unwrap_or_default();
-                let index = rng.uniform(0, regions as u64 - 1) as usize;
+                let index = rng.sample_uniform(0, regions as u64 - 1) as usize;
                 // Keep the region sizes within two nodes of each other.
                 if let Some(count) = nodes.get_mut(index).filter(|count| **count < smallest_count + 2) {
                     *count += 1;
@@ -84,9 +95,9 @@ fn pick_regions(rng: &mut PlanRng, level: Level) -> Vec<RegionShape> {
         }
         Level::Full => vec![2; 3],
     };
-    let index = rng.uniform(0, 2) as usize;
+    let index = rng.sample_uniform(0, 2) as usize;
     if level == Level::Full
-        && rng.chance(25)
+        && rng.sample_bool_percent(25)
         && let Some(count) = nodes.get_mut(index)
     {
         *count = 3;
@@ -99,7 +110,7 @@ fn pick_regions(rng: &mut PlanRng, level: Level) -> Vec<RegionShape> {
 }
 
 fn pick_replicas_per_region(rng: &mut PlanRng, regions: &[RegionShape]) -> u32 {
-    let replica_count = if rng.chance(70) { 3 } else { rng.uniform(1, 2) as u32 };
+    let replica_count = if rng.sample_bool_percent(70) { 3 } else { rng.sample_uniform(1, 2) as u32 };
     let largest = regions.iter().map(|region| u32::from(region.nodes)).max().unwrap_or(1);
     replica_count.min(largest)
 }
@@ -107,17 +118,21 @@ fn pick_replicas_per_region(rng: &mut PlanRng, regions: &[RegionShape]) -> u32 {
 /// Picks a latency range whose minimum is between `min` and `max` microseconds, and whose maximum is up to
 /// `ratio_max` times that minimum.
 fn pick_latency_range(rng: &mut PlanRng, (min, max): (u64, u64), ratio_max: u64) -> LatencyRange {
-    let us_min = rng.log_uniform(min, max);
-    LatencyRange { us_min, us_max: rng.uniform(us_min, us_min * ratio_max) }
+    let us_min = rng.sample_log_uniform(min, max);
+    LatencyRange { us_min, us_max: rng.sample_uniform(us_min, us_min * ratio_max) }
 }
 
 /// Picks the idle and absolute timeouts of sessions, in that order.
-fn pick_timeouts_ms(rng: &mut PlanRng, chaos_ms: u64) -> (u64, u64) {
+fn pick_idle_and_absolute_timeouts_ms(rng: &mut PlanRng, chaos_ms: u64) -> (u64, u64) {
     const HOUR_MS: u64 = 3_600_000;
-    let idle_ms = if rng.chance(40) { rng.uniform(2_000, 15_000) } else { rng.log_uniform(60_000, HOUR_MS) };
-    let absolute_ms = match rng.uniform(1, 100) {
-        1..=30 => rng.uniform(chaos_ms / 2, chaos_ms),
-        31..=45 => rng.uniform(chaos_ms, chaos_ms * 2),
+    let idle_ms = if rng.sample_bool_percent(40) {
+        rng.sample_uniform(2_000, 15_000)
+    } else {
+        rng.sample_log_uniform(60_000, HOUR_MS)
+    };
+    let absolute_ms = match rng.sample_uniform(1, 100) {
+        1..=30 => rng.sample_uniform(chaos_ms / 2, chaos_ms),
+        31..=45 => rng.sample_uniform(chaos_ms, chaos_ms * 2),
         _ => 12 * HOUR_MS,
     };
     (idle_ms.min(absolute_ms), absolute_ms)

@@ -77,7 +77,7 @@ fn every_plan_is_valid() {
             shape.log_disk_bytes_max >= 4 * shape.block_bytes_max as u64 && shape.block_bytes_max >= 1_024
         );
         assert!(shape.idle_timeout_ms <= shape.absolute_timeout_ms && shape.idle_timeout_ms >= 1_000);
-        assert_eq!(shape.clock_offsets_ms.len(), usize::from(shape.node_count()));
+        assert_eq!(shape.clock_offsets_ms.len(), usize::from(shape.initial_node_count()));
         let half = (shape.clock_offset_ms_max / 2) as i64;
         assert!(shape.clock_offsets_ms.iter().all(|offset| offset.abs() <= half));
         assert!(plan.operations.is_sorted_by_key(|operation| operation.at_ms));
@@ -88,7 +88,7 @@ fn every_plan_is_valid() {
         }
         for planned in &plan.faults {
             assert!(planned.at_ms + planned.lasts_ms < plan.chaos_ms && planned.lasts_ms >= 200);
-            assert_valid_fault(&planned.fault, shape.node_count(), shape.regions.len() as u16);
+            assert_valid_fault(&planned.fault, shape.initial_node_count(), shape.regions.len() as u16);
         }
     }
 }

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use crate::plan::{
-    Action, ClusterShape, Consistency, Durability, Fault, IdChoice, LatencyRange, Level, NodeId,
-    PartitionMode, Plan, PlannedFault, PlannedOperation, RegionShape, SessionId, TokenChoice,
+    Action, ClusterShape, Consistency, Durability, Fault, IdChoice, LatencyRange, Level,
+    NetworkPartitionMode, NodeId, Plan, PlannedFault, PlannedOperation, RegionShape, SessionId, TokenChoice,
 };
 use crate::record::{
     DiskLoss, IdVersion, NodeSample, NodeState, ObservedContent, ObservedState, Phase, Rejection,
@@ -61,14 +61,14 @@ fn example_shape() -> ClusterShape {
 fn example_faults() -> Vec<PlannedFault> {
     let fault = |at_ms, lasts_ms, fault| PlannedFault { at_ms, lasts_ms, fault };
     vec![
-        fault(1_500, 6_000, Fault::RegionCut { region: 2, cut: PartitionMode::Drop }),
+        fault(1_500, 6_000, Fault::RegionCut { region: 2, cut: NetworkPartitionMode::Drop }),
         fault(3_000, 2_500, Fault::PowerLoss { node: NodeId(1), torn: true }),
         fault(5_000, 3_000, Fault::Clog { from: NodeId(0), to: NodeId(3) }),
         fault(6_000, 9_000, Fault::ClockStep { node: NodeId(4), by_ms: 21_600_000 }),
         fault(
             9_500,
             4_000,
-            Fault::Partition { left: vec![NodeId(0), NodeId(3), NodeId(6)], cut: PartitionMode::Hold },
+            Fault::Partition { left: vec![NodeId(0), NodeId(3), NodeId(6)], cut: NetworkPartitionMode::Hold },
         ),
         fault(12_000, 6_000, Fault::OneWay { from: NodeId(7), to: NodeId(2) }),
         fault(14_000, 3_500, Fault::Pause { node: NodeId(7) }),
@@ -145,9 +145,9 @@ fn example_response(number: usize, node: NodeId) -> (u64, Option<RequestResult>)
     };
     match number % 13 {
         5 => (60, Some(RequestResult::Rejected(Rejection::Unavailable))),
-        7 => (2_000, Some(RequestResult::Unknown)),
+        7 => (2_000, Some(RequestResult::OutcomeUnknown)),
         9 => (900, Some(RequestResult::PartialSuccess { node })),
-        11 => (40, Some(RequestResult::Rejected(Rejection::NotYet))),
+        11 => (40, Some(RequestResult::Rejected(Rejection::CausalTokenNotReached))),
         12 if number > 50 => (0, None),
         4 | 10 => (45, Some(RequestResult::Read { node, observed: ObservedState::Live(content) })),
         _ => (90, Some(RequestResult::Acknowledged { node })),
@@ -183,14 +183,14 @@ fn add_requests(timeline: &mut TimelineBuilder, plan: &Plan) {
 }
 
 fn add_fault_events(timeline: &mut TimelineBuilder, plan: &Plan) {
-    for (fault, planned) in plan.faults.iter().enumerate().take(12) {
+    for (fault_index, planned) in plan.faults.iter().enumerate().take(12) {
         let class = planned.fault.class();
         let at_ms = CHAOS_START_MS + planned.at_ms;
-        timeline.add_event(at_ms, RunEvent::FaultStarted { fault, class });
-        if fault != 8 {
-            timeline.add_event(at_ms + 130, RunEvent::FaultObserved { fault, class });
+        timeline.add_event(at_ms, RunEvent::FaultStarted { fault_index, class });
+        if fault_index != 8 {
+            timeline.add_event(at_ms + 130, RunEvent::FaultTookEffect { fault_index, class });
         }
-        timeline.add_event(at_ms + planned.lasts_ms, RunEvent::FaultEnded { fault, class });
+        timeline.add_event(at_ms + planned.lasts_ms, RunEvent::FaultEnded { fault_index, class });
     }
 }
 
@@ -217,8 +217,8 @@ fn add_node_events(timeline: &mut TimelineBuilder) {
     for (at_ms, node, state) in changes {
         timeline.add_node_state(at_ms, node, state);
     }
-    timeline.add_event(5_000, RunEvent::DiskDataLost { node: NodeId(1), loss: DiskLoss::Unsynced });
-    timeline.add_event(21_000, RunEvent::DiskDataLost { node: NodeId(5), loss: DiskLoss::All });
+    timeline.add_event(5_000, RunEvent::DiskDataLost { node: NodeId(1), loss: DiskLoss::UnsyncedWrites });
+    timeline.add_event(21_000, RunEvent::DiskDataLost { node: NodeId(5), loss: DiskLoss::WholeDisk });
     for number in 0..5 {
         timeline.add_event(26_200 + number * 10, RunEvent::PoisonRejected { node: NodeId(8) });
     }
@@ -248,7 +248,9 @@ fn add_samples(timeline: &mut TimelineBuilder, partitions: u16) {
                 _ => 0,
             };
             let sample = NodeSample {
-                digests: (0..partitions).map(|partition| (partition, digest(partition))).collect(),
+                digests_by_partition: (0..partitions)
+                    .map(|partition| (partition, digest(partition)))
+                    .collect(),
                 clock_offset_ms,
                 ..NodeSample::default()
             };
@@ -274,11 +276,11 @@ fn build_outcome(mut timeline: TimelineBuilder) -> RunOutcome {
         has_deferred_writes: false,
         trace_hash: 0x0123_4567_89ab_cdef_0011_2233_4455_6677,
         event_count: timeline.0.len() as u64,
-        simulated_us: RUN_END_MS * 1_000,
-        counts: RequestCounts { succeeded: 57, rejected: 9, unknown: 5 },
-        redis: Default::default(),
-        faults_started: example_faults().len() as u64,
-        faults: example_faults().iter().map(|planned| (planned.fault.class(), true)).collect(),
+        simulated_duration_us: RUN_END_MS * 1_000,
+        request_counts: RequestCounts { succeeded_count: 57, rejected_count: 9, unknown_outcome_count: 5 },
+        redis_counts: Default::default(),
+        started_fault_count: example_faults().len() as u64,
+        fault_coverage: example_faults().iter().map(|planned| (planned.fault.class(), true)).collect(),
         timeline: timeline.0,
     }
 }
@@ -310,7 +312,7 @@ pub(super) fn failing_outcome() -> RunOutcome {
     let mut outcome = passing_outcome();
     let at_us = 31_250_000;
     outcome.timeline.retain(|(other_us, _)| *other_us <= at_us);
-    outcome.simulated_us = at_us;
+    outcome.simulated_duration_us = at_us;
     let detail = "node 7 shows session 3 as live, but its revocation (request 28) was acknowledged by node 0 \
                   at 14.823 s and the heal was long ago";
     outcome.violation = Some(Violation { invariant: "I6", at_us, detail: detail.into() });
@@ -325,7 +327,7 @@ pub(super) fn huge_run() -> (Plan, RunOutcome) {
     plan.operations = (0..30_000).map(|number| example_operations()[number % 66]).collect();
     for number in 0..30_000_usize {
         let at_ms = CHAOS_START_MS + number as u64;
-        let result = example_response(number, NodeId(3)).1.unwrap_or(RequestResult::Unknown);
+        let result = example_response(number, NodeId(3)).1.unwrap_or(RequestResult::OutcomeUnknown);
         timeline.add_event(
             at_ms,
             RunEvent::RequestSent { operation: number, is_retry: false, presented_id: IdVersion::Original },
@@ -338,8 +340,8 @@ pub(super) fn huge_run() -> (Plan, RunOutcome) {
         if number % 10 == 0 {
             let digest =
                 |partition: u16| u128::from(partition * 7 + (number / 10 % 4) as u16 * (partition % 5));
-            let digests = (0..64).map(|partition| (partition, digest(partition))).collect();
-            let sample = NodeSample { digests, ..NodeSample::default() };
+            let digests_by_partition = (0..64).map(|partition| (partition, digest(partition))).collect();
+            let sample = NodeSample { digests_by_partition, ..NodeSample::default() };
             timeline
                 .add_event(at_ms, RunEvent::NodeSampled { node: NodeId((number / 10 % 9) as u16), sample });
         }

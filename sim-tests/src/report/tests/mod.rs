@@ -15,7 +15,7 @@ use crate::record::{Phase, RunEvent, RunOutcome};
 const REPLAY_COMMAND: &str = "sojourn-sim replay 4711 --scenario <any>";
 
 fn render_report(plan: &Plan, outcome: &RunOutcome) -> String {
-    super::render_page(plan, outcome, REPLAY_COMMAND)
+    super::render_run_page(plan, outcome, REPLAY_COMMAND)
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn shows_verdict_nodes_and_faults() {
     assert!(page.contains("No invariant was violated"));
     assert!(page.contains("<code>sojourn-sim replay 4711 --scenario &lt;any&gt;</code>"));
     assert!(page.contains(&format!("{:032x}", outcome.trace_hash)));
-    for name in ClusterNames::new(&plan.shape).all_nodes() {
+    for name in ClusterNames::new(&plan.shape).initial_node_names() {
         assert!(page.contains(&format!(">{name}<title>")), "{name} has no lane");
     }
     assert!(page.contains(&format!(">{}<title>", NodeId(9))), "the node that a fault added has no lane");

@@ -9,7 +9,7 @@ use crate::plan::Level;
 /// A regression test: a stored simulation plan that once violated an invariant, with the seed and simulation
 /// level that reproduced the failure.
 #[derive(Clone, Copy, Debug)]
-pub struct Regression {
+pub struct RegressionTest {
     /// The stored plan, with its name and a description of the bug.
     pub scenario: Scenario,
     /// The seed of the run that failed.
@@ -18,7 +18,7 @@ pub struct Regression {
     pub level: Level,
 }
 
-impl Regression {
+impl RegressionTest {
     /// Creates a regression test from a plan in JSON format.
     #[must_use]
     pub const fn from_json(
@@ -27,150 +27,154 @@ impl Regression {
         (seed, level): (u64, Level),
         json: &'static str,
     ) -> Self {
-        Self { scenario: Scenario { name, description, source: PlanSource::Stored(json) }, seed, level }
+        Self {
+            scenario: Scenario { name, description, plan_source: PlanSource::StoredJson(json) },
+            seed,
+            level,
+        }
     }
 }
 
 /// All regression tests, each a stored simulation plan that once exposed a bug. `cargo test` runs each one
 /// with its original seed and simulation level.
-pub const REGRESSIONS: &[Regression] = &[
-    Regression::from_json(
+pub const REGRESSIONS: &[RegressionTest] = &[
+    RegressionTest::from_json(
         "removal-by-a-wrong-clock",
         "Regression test: a node that started with its clock ahead deleted records as expired while \
          replaying its log.",
         (4395, Level::Core),
         include_str!("removal-by-a-wrong-clock.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "created-in-the-past",
         "Regression test: a node that started with its clock behind served requests before checking it \
          against its peers, and created sessions that had already expired elsewhere.",
         (11_607, Level::Core),
         include_str!("created-in-the-past.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "token-of-a-refused-entry",
         "Regression test: a node that had rejected a corrupt copy of an entry served reads whose causal \
          token required that entry.",
         (10_028, Level::Core),
         include_str!("token-of-a-refused-entry.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "dots-of-an-old-copy",
         "Regression test: a node that started from an old copy of its disk reused write identifiers (dots).",
         (832, Level::Core),
         include_str!("dots-of-an-old-copy.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "poison-leaves-a-hole",
         "Regression test: after a node rejected a corrupt entry, no peer resent the valid copy.",
         (771, Level::Core),
         include_str!("poison-leaves-a-hole.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "confirmation-without-link",
         "Regression test: acknowledgments were lost for writes that arrived while the link to their origin \
          was down.",
         (4, Level::Core),
         include_str!("confirmation-without-link.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "lost-record-in-a-transfer",
         "Regression test: a node transferred a partition without a record that its disk had lost, but with a \
          version vector that included it.",
         (2_601, Level::Core),
         include_str!("lost-record-in-a-transfer.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "unsynced-write-made-twice",
         "Regression test: a write that was applied but failed to sync was reported as not applied, so the \
          client repeated it on another node.",
         (92, Level::Full),
         include_str!("unsynced-write-made-twice.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "gap-of-a-lost-region",
         "Regression test: a region was lost with the only copy of some writes, and the gap blocked a later \
          write that had replicated.",
         (9797, Level::Core),
         include_str!("gap-of-a-lost-region.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "clock-jumps-while-alone",
         "Regression test: a node that had not reached any peer since startup kept accepting writes after its \
          clock jumped.",
         (18_080, Level::Core),
         include_str!("clock-jumps-while-alone.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "clock-behind-its-own-disk",
         "Regression test: a node that was isolated at startup created sessions although its clock was three \
          hours behind its own log.",
         (14_195, Level::Core),
         include_str!("clock-behind-its-own-disk.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "found-done-and-forgotten",
         "Regression test: a logout of a session that was already revoked in a peer's state was acknowledged, \
          then lost in a power failure.",
         (18_919, Level::Core),
         include_str!("found-done-and-forgotten.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "record-of-a-removed-node",
         "Regression test: a record that was transferred from a node before its removal never converged.",
         (13_888, Level::Core),
         include_str!("record-of-a-removed-node.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "reads-fail-and-writes-go-on",
         "Regression test: a node kept acknowledging buffered writes after disk reads had failed.",
         (30, Level::Full),
         include_str!("reads-fail-and-writes-go-on.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "status-of-a-failed-disk",
         "Regression test: a node kept acknowledging buffered writes after a disk error during a status \
          report.",
         (53, Level::Full),
         include_str!("status-of-a-failed-disk.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "links-stay-away-after-a-cut",
         "Regression test: links that lost packets in a network partition took 15 seconds to recover after it \
          healed.",
         (80, Level::Full),
         include_str!("links-stay-away-after-a-cut.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "raft-of-a-lost-disk",
         "Regression test: a node that restarted with an empty disk responded to Raft messages under its \
          former identity.",
         (85, Level::Full),
         include_str!("raft-of-a-lost-disk.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "receipt-of-a-held-entry",
         "Regression test: a receipt reported a logout as applied in a region where a node had deferred it \
          because its clock was behind.",
         (49, Level::Core),
         include_str!("receipt-of-a-held-entry.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "clocks-that-all-differ",
         "Regression test: a node trusted its own clock because it lay between two peer clocks that were both \
          wrong.",
         (16_823, Level::Core),
         include_str!("clocks-that-all-differ.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "wait-for-what-is-over",
         "Regression test: a node waited forever to repair a corrupt record of an expired session, because it \
          no longer merged its peers' copies.",
         (24_371, Level::Core),
         include_str!("wait-for-what-is-over.json"),
     ),
-    Regression::from_json(
+    RegressionTest::from_json(
         "logout-that-came-too-late",
         "Regression test: a receipt counted a node that had discarded the logout of an expired session, and \
          the session became live again when that node's clock went back.",

@@ -5,22 +5,22 @@ use sojourn_node::env::{Rng, StdRng};
 use crate::plan::{ClusterShape, LatencyRange, Level, RegionShape};
 
 /// The time limit for the replicas to converge after a scenario's faults end.
-pub(super) const CONVERGE_MS_MAX: u64 = 60_000;
+pub(super) const CONVERGENCE_TIMEOUT_MS: u64 = 60_000;
 
 const REGION_NAMES: [&str; 3] = ["eu", "us", "ap"];
 const NODES_PER_REGION: u16 = 3;
-const CLOCK_OFFSET_MS_MAX: u64 = 500;
+const PERMITTED_CLOCK_OFFSET_MS: u64 = 500;
 const HOUR_MS: u64 = 3_600_000;
 
 /// Returns a three-region cluster with random clock offsets. Each region has three nodes, or two with
 /// `Level::Full`, because whole nodes are slow to simulate.
-pub(super) fn default_shape(rng: &mut StdRng, level: Level) -> ClusterShape {
+pub(super) fn default_cluster_shape(rng: &mut StdRng, level: Level) -> ClusterShape {
     let nodes = match level {
         Level::Core => NODES_PER_REGION,
         Level::Full => 2,
     };
     // Each clock is within half of the limit from true time, so any two clocks are within the limit.
-    let half_offset_ms = (CLOCK_OFFSET_MS_MAX / 2) as i64;
+    let half_offset_ms = (PERMITTED_CLOCK_OFFSET_MS / 2) as i64;
     ClusterShape {
         regions: REGION_NAMES.iter().map(|name| RegionShape { name: (*name).to_owned(), nodes }).collect(),
         replicas_per_region: u32::from(nodes),
@@ -36,7 +36,7 @@ pub(super) fn default_shape(rng: &mut StdRng, level: Level) -> ClusterShape {
             .flat_map(|_| 0..nodes)
             .map(|_| rng.random_range(-half_offset_ms..=half_offset_ms))
             .collect(),
-        clock_offset_ms_max: CLOCK_OFFSET_MS_MAX,
+        clock_offset_ms_max: PERMITTED_CLOCK_OFFSET_MS,
         sync_interval_ms: 50,
         checkpoint_interval_ms: 2_000,
         sweep_interval_ms: 5_000,

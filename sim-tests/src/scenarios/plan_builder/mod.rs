@@ -8,13 +8,13 @@ use std::ops::Range;
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
 use crate::plan::{
-    Action, ClusterShape, Consistency, Durability, Fault, IdChoice, Level, NodeId, PLAN_VERSION,
-    PartitionMode, Plan, PlannedFault, PlannedOperation, SessionId, TokenChoice,
+    Action, ClusterShape, Consistency, Durability, Fault, IdChoice, Level, NetworkPartitionMode, NodeId,
+    PLAN_VERSION, Plan, PlannedFault, PlannedOperation, SessionId, TokenChoice,
 };
 
 /// The default duration, in seconds, of a scenario's chaos phase, in which clients send requests and faults
 /// are injected.
-const CHAOS_DURATION_S: u64 = 60;
+const CHAOS_PHASE_DURATION_S: u64 = 60;
 
 /// Builds a scenario's simulation plan. A seeded random number generator chooses the times, nodes and regions
 /// of its faults and requests.
@@ -28,15 +28,15 @@ impl PlanBuilder {
     pub(super) fn new(name: &str, seed: u64, level: Level) -> Self {
         // Mix in the name, so that different scenarios make different random choices for the same seed.
         let mut rng = StdRng::seed_from_u64(seed ^ xxhash_rust::xxh3::xxh3_64(name.as_bytes()));
-        let shape = default_cluster::default_shape(&mut rng, level);
+        let shape = default_cluster::default_cluster_shape(&mut rng, level);
         let plan = Plan {
             version: PLAN_VERSION,
             seed,
             level,
             scenario: Some(name.to_owned()),
             shape,
-            chaos_ms: CHAOS_DURATION_S * 1_000,
-            converge_ms_max: default_cluster::CONVERGE_MS_MAX,
+            chaos_ms: CHAOS_PHASE_DURATION_S * 1_000,
+            converge_ms_max: default_cluster::CONVERGENCE_TIMEOUT_MS,
             operations: Vec::new(),
             faults: Vec::new(),
         };
@@ -44,14 +44,14 @@ impl PlanBuilder {
     }
 
     /// Returns the simulated cluster's topology and settings for modification.
-    pub(super) fn shape_mut(&mut self) -> &mut ClusterShape {
+    pub(super) fn cluster_shape_mut(&mut self) -> &mut ClusterShape {
         &mut self.plan.shape
     }
 
     /// Reduces the cluster to two regions. The first has `nodes` nodes and `replicas` replicas of each
     /// partition. The second has a single node.
-    pub(super) fn use_one_main_region(&mut self, nodes: u16, replicas: u32) {
-        let shape = self.shape_mut();
+    pub(super) fn use_one_large_and_one_small_region(&mut self, nodes: u16, replicas: u32) {
+        let shape = self.cluster_shape_mut();
         shape.regions.truncate(2);
         shape.regions[0].nodes = nodes;
         shape.regions[1].nodes = 1;
@@ -61,8 +61,8 @@ impl PlanBuilder {
 
     /// Makes the replication logs so small that a node cannot catch up from them after an outage, and must
     /// copy whole records from a peer instead.
-    pub(super) fn use_short_logs(&mut self) {
-        let shape = self.shape_mut();
+    pub(super) fn use_small_replication_logs(&mut self) {
+        let shape = self.cluster_shape_mut();
         shape.block_bytes_max = 1 << 10;
         shape.log_disk_bytes_max = 4 << 10;
     }
@@ -78,8 +78,8 @@ impl PlanBuilder {
     }
 
     /// Chooses at random whether a network partition drops or delays messages.
-    pub(super) fn random_partition_mode(&mut self) -> PartitionMode {
-        self.pick_either(PartitionMode::Drop, PartitionMode::Hold)
+    pub(super) fn random_partition_mode(&mut self) -> NetworkPartitionMode {
+        self.pick_either(NetworkPartitionMode::Drop, NetworkPartitionMode::Hold)
     }
 
     /// Returns the index of a random region.
@@ -95,7 +95,7 @@ impl PlanBuilder {
 
     /// Returns a random node among those that the cluster starts with.
     pub(super) fn random_node(&mut self) -> NodeId {
-        NodeId(self.random_in_range(0..u64::from(self.plan.shape.node_count())) as u16)
+        NodeId(self.random_in_range(0..u64::from(self.plan.shape.initial_node_count())) as u16)
     }
 
     /// Iterates over the nodes that `region` starts with.
@@ -114,7 +114,7 @@ impl PlanBuilder {
     }
 
     /// Returns a random node in `region`.
-    pub(super) fn random_node_in(&mut self, region: u16) -> NodeId {
+    pub(super) fn random_node_in_region(&mut self, region: u16) -> NodeId {
         let nodes: Vec<NodeId> = self.nodes_in_region(region).collect();
         nodes[self.random_in_range(0..nodes.len() as u64) as usize]
     }
@@ -130,7 +130,7 @@ impl PlanBuilder {
     }
 
     /// Returns a random client in `region`.
-    pub(super) fn random_client_in(&mut self, region: u16) -> u16 {
+    pub(super) fn random_client_in_region(&mut self, region: u16) -> u16 {
         let regions = self.plan.shape.regions.len() as u16;
         // Clients are assigned to regions round-robin: client `c` is in region `c % regions`.
         let clients_in_region = (self.plan.shape.clients.saturating_sub(region + 1) / regions) + 1;
@@ -146,20 +146,20 @@ impl PlanBuilder {
         from_ms: u64,
         until_ms: u64,
     ) {
-        let from = self.random_node_in(from_region);
-        let to = self.random_node_in(to_region);
-        self.at_ms(from_ms).until_ms(until_ms).inject_fault(Fault::Clog { from, to });
+        let from = self.random_node_in_region(from_region);
+        let to = self.random_node_in_region(to_region);
+        self.step_at_ms(from_ms).ending_at_ms(until_ms).inject_fault(Fault::Clog { from, to });
     }
 
     /// Starts building a fault or request that begins at a random time within the range `seconds`.
-    pub(super) fn at_random_s(&mut self, seconds: Range<u64>) -> StepBuilder<'_> {
+    pub(super) fn step_at_random_time_s(&mut self, seconds: Range<u64>) -> ScenarioStepBuilder<'_> {
         let at_ms = self.random_in_range(seconds.start * 1_000..seconds.end * 1_000);
-        self.at_ms(at_ms)
+        self.step_at_ms(at_ms)
     }
 
     /// Starts building a fault or request that begins `at_ms` milliseconds after the workload starts.
-    pub(super) fn at_ms(&mut self, at_ms: u64) -> StepBuilder<'_> {
-        StepBuilder { builder: self, at_ms, duration_ms: 0 }
+    pub(super) fn step_at_ms(&mut self, start_ms: u64) -> ScenarioStepBuilder<'_> {
+        ScenarioStepBuilder { plan_builder: self, start_ms, duration_ms: 0 }
     }
 
     /// Returns the finished plan, with its operations and faults sorted by time.
@@ -172,36 +172,36 @@ impl PlanBuilder {
 
 /// A builder for one fault or request in a scenario. Its start time is already set, and a method such as
 /// `inject_fault` adds it to the plan.
-pub(super) struct StepBuilder<'a> {
-    builder: &'a mut PlanBuilder,
-    at_ms: u64,
+pub(super) struct ScenarioStepBuilder<'a> {
+    plan_builder: &'a mut PlanBuilder,
+    start_ms: u64,
     duration_ms: u64,
 }
 
-impl StepBuilder<'_> {
+impl ScenarioStepBuilder<'_> {
     /// Sets the fault's duration to a random value within the range `seconds`.
-    pub(super) fn for_random_s(mut self, seconds: Range<u64>) -> Self {
-        self.duration_ms = self.builder.random_in_range(seconds.start * 1_000..seconds.end * 1_000);
+    pub(super) fn with_random_duration_s(mut self, seconds: Range<u64>) -> Self {
+        self.duration_ms = self.plan_builder.random_in_range(seconds.start * 1_000..seconds.end * 1_000);
         self
     }
 
     /// Sets the fault's duration so that it ends at `end_ms`.
-    pub(super) fn until_ms(mut self, end_ms: u64) -> Self {
-        self.duration_ms = end_ms.saturating_sub(self.at_ms);
+    pub(super) fn ending_at_ms(mut self, end_ms: u64) -> Self {
+        self.duration_ms = end_ms.saturating_sub(self.start_ms);
         self
     }
 
     /// Adds a fault to the plan. The fault is shortened if necessary, so that it ends before the workload
     /// does.
     pub(super) fn inject_fault(self, fault: Fault) {
-        let remaining_ms = (self.builder.plan.chaos_ms - 1).saturating_sub(self.at_ms);
+        let remaining_ms = (self.plan_builder.plan.chaos_ms - 1).saturating_sub(self.start_ms);
         let lasts_ms = self.duration_ms.min(remaining_ms);
-        self.builder.plan.faults.push(PlannedFault { at_ms: self.at_ms, lasts_ms, fault });
+        self.plan_builder.plan.faults.push(PlannedFault { at_ms: self.start_ms, lasts_ms, fault });
     }
 
     /// Adds a `LOCAL_ONE` request that is synced to disk before it returns. It carries the client's own
     /// causal token, so it must observe everything that this client has already seen.
-    pub(super) fn send_with_own_token(self, client: u16, session: SessionId, action: Action) {
+    pub(super) fn send_with_own_causal_token(self, client: u16, session: SessionId, action: Action) {
         self.add_operation(client, session, action, |operation| {
             operation.durability = Durability::Synced;
             operation.token = TokenChoice::Own;
@@ -257,7 +257,7 @@ impl StepBuilder<'_> {
         customize: impl FnOnce(&mut PlannedOperation),
     ) {
         let mut operation = PlannedOperation {
-            at_ms: self.at_ms,
+            at_ms: self.start_ms,
             client,
             session,
             action,
@@ -269,6 +269,6 @@ impl StepBuilder<'_> {
             timeout_ms: 1_000,
         };
         customize(&mut operation);
-        self.builder.plan.operations.push(operation);
+        self.plan_builder.plan.operations.push(operation);
     }
 }

@@ -6,19 +6,19 @@ use crate::plan::{
 };
 
 /// A scenario's initial sessions are created within this many milliseconds of its start.
-const CREATION_WINDOW_MS: u64 = 2_000;
+const SESSION_CREATION_WINDOW_MS: u64 = 2_000;
 /// The time at which a scenario's random background requests begin. Its initial sessions should exist by
 /// then.
-const WORKLOAD_START_MS: u64 = 4_000;
+const BACKGROUND_WORKLOAD_START_MS: u64 = 4_000;
 const REQUEST_TIMEOUT_MS: u64 = 3_000;
 const ROTATION_GRACE_MS: u32 = 5_000;
 
 impl PlanBuilder {
     /// Adds a session that a random client in `region` creates at the start of the run. The background
     /// workload does not use this session.
-    pub(in crate::scenarios) fn create_session_in(&mut self, region: u16) -> SessionId {
-        let client = self.random_client_in(region);
-        let at_ms = self.random_in_range(0..CREATION_WINDOW_MS);
+    pub(in crate::scenarios) fn create_session_in_region(&mut self, region: u16) -> SessionId {
+        let client = self.random_client_in_region(region);
+        let at_ms = self.random_in_range(0..SESSION_CREATION_WINDOW_MS);
         self.create_session_at(client, at_ms)
     }
 
@@ -32,7 +32,7 @@ impl PlanBuilder {
         let sessions: Vec<SessionId> =
             (0..sessions).map(|_| self.create_session_in_random_region()).collect();
         for _ in 0..request_count {
-            let at_ms = self.random_in_range(WORKLOAD_START_MS..self.plan.chaos_ms);
+            let at_ms = self.random_in_range(BACKGROUND_WORKLOAD_START_MS..self.plan.chaos_ms);
             let index = self.random_in_range(0..sessions.len() as u64) as usize;
             let call = self.random_operation(at_ms, sessions[index]);
             self.plan.operations.push(call);
@@ -42,14 +42,14 @@ impl PlanBuilder {
     /// Adds a session that a client in a random region creates at the start of the run.
     pub(in crate::scenarios) fn create_session_in_random_region(&mut self) -> SessionId {
         let region = self.random_region();
-        self.create_session_in(region)
+        self.create_session_in_region(region)
     }
 
     /// Adds a session that `client` creates at `at_ms`.
     pub(in crate::scenarios) fn create_session_at(&mut self, client: u16, at_ms: u64) -> SessionId {
         let session = SessionId(self.plan.shape.sessions);
         self.plan.shape.sessions += 1;
-        self.at_ms(at_ms).send_with_own_token(client, session, Action::Create);
+        self.step_at_ms(at_ms).send_with_own_causal_token(client, session, Action::Create);
         session
     }
 

@@ -10,22 +10,29 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use tonic::transport::Channel;
 
-use super::region::RecoveryFixture;
+use super::fixture::RecoveryFixture;
 use crate::args::BenchArgs;
-use crate::report::{Report, WorkloadResult};
-use crate::sessions::{self, LoginMode, NAMESPACE};
+use crate::report::{BenchReport, WorkloadResult};
+use crate::sessions::{self, BENCH_NAMESPACE, LoginMode};
 use crate::tls;
 
 const SESSION_COUNT: usize = 10_000;
-const BURST_DURATION: Duration = Duration::from_secs(15);
-const LOGOUTS_MAX: usize = 1_500;
+const WRITE_BURST_DURATION: Duration = Duration::from_secs(15);
+const MEASURED_LOGOUTS_MAX: usize = 1_500;
 const LOGOUT_INTERVAL: Duration = Duration::from_millis(10);
 
 type NodeClient = SessionServiceClient<Channel>;
 
-pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
+pub(super) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
     let region = RecoveryFixture::start(args, 3, SESSION_COUNT, EngineSection::default()).await?;
-    let ids = sessions::create(&region.client, region.shape, LOGOUTS_MAX, 64, LoginMode::Anonymous).await?;
+    let ids = sessions::create_sessions(
+        &region.client,
+        region.session_shape,
+        MEASURED_LOGOUTS_MAX,
+        64,
+        LoginMode::Anonymous,
+    )
+    .await?;
     let mut nodes = Vec::new();
     for node in &region.cluster.state().nodes {
         nodes.push(NodeClient::new(tls::connect_channel(region.cluster.state(), &node.address).await?));
@@ -35,7 +42,7 @@ pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     let log_out = async {
         let started_at = host::now();
         let mut lags = Vec::new();
-        for id in ids.iter().take_while(|_| started_at.elapsed() < BURST_DURATION) {
+        for id in ids.iter().take_while(|_| started_at.elapsed() < WRITE_BURST_DURATION) {
             tokio::time::sleep(LOGOUT_INTERVAL).await;
             // Rotate the list, so that each node takes its turn at receiving the logout.
             nodes.rotate_left(1);
@@ -43,7 +50,7 @@ pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
         }
         Ok::<_, CliError>(lags)
     };
-    let (written, mut lags) = tokio::try_join!(region.run_write_burst(args, BURST_DURATION), log_out)?;
+    let (written, mut lags) = tokio::try_join!(region.run_write_burst(args, WRITE_BURST_DURATION), log_out)?;
     lags.sort_unstable();
     report.loads.push(WorkloadResult::new("write burst, 3 replicas", &written));
     for (percent, target) in [(50, ""), (99, "< 100")] {
@@ -61,8 +68,8 @@ pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
 /// Revokes a session on the first of `nodes`. Returns the time from that node's response until every other
 /// node rejects a read of the session.
 async fn measure_logout_lag(nodes: &[NodeClient], id: &SessionId) -> Result<Duration, CliError> {
-    let failed = |status: tonic::Status| CliError::Failed(format!("a request failed: {}", status.message()));
-    let namespace = NAMESPACE.to_owned();
+    let failed = |status: tonic::Status| CliError::Other(format!("a request failed: {}", status.message()));
+    let namespace = BENCH_NAMESPACE.to_owned();
     let session_id = id.reveal().to_owned();
     let read = GetRequest { namespace: namespace.clone(), session_id: session_id.clone(), options: None };
     let Some((first, others)) = nodes.split_first() else { return Ok(Duration::ZERO) };

@@ -5,15 +5,15 @@ use std::time::Duration;
 use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
 
-use super::region::RecoveryFixture;
+use super::fixture::RecoveryFixture;
 use crate::args::BenchArgs;
 use crate::procfs;
-use crate::report::Report;
+use crate::report::BenchReport;
 
 const SESSION_COUNT: usize = 10_000;
-const BURST_DURATION: Duration = Duration::from_secs(5);
+const WRITE_BURST_DURATION: Duration = Duration::from_secs(5);
 
-pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
+pub(super) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
     let region = RecoveryFixture::start(args, 2, SESSION_COUNT, EngineSection::default()).await?;
     let peer = region.cluster.first_node()?;
     let log_bytes =
@@ -21,18 +21,18 @@ pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     region.stop_last_node().await?;
 
     let log_before = log_bytes().await?;
-    let cpu_before = region.process_stat(peer, procfs::cpu_us).await?;
-    let writes = region.run_write_burst(args, BURST_DURATION).await?.latency_us.len();
-    let cpu_after_burst = region.process_stat(peer, procfs::cpu_us).await?;
+    let cpu_before = region.read_process_stat(peer, procfs::cpu_time_us).await?;
+    let writes = region.run_write_burst(args, WRITE_BURST_DURATION).await?.latency_histogram_us.len();
+    let cpu_after_burst = region.read_process_stat(peer, procfs::cpu_time_us).await?;
     let missed_bytes = log_bytes().await? - log_before;
 
-    let read_before = region.process_stat(peer, procfs::read_bytes).await?;
+    let read_before = region.read_process_stat(peer, procfs::io_read_bytes).await?;
     region.restart_last_node().await?;
     region.wait_for_convergence().await?;
-    let read_bytes = region.process_stat(peer, procfs::read_bytes).await? - read_before;
-    let peer_cpu = region.process_stat(peer, procfs::cpu_us).await? - cpu_after_burst;
+    let read_bytes = region.read_process_stat(peer, procfs::io_read_bytes).await? - read_before;
+    let peer_cpu = region.read_process_stat(peer, procfs::cpu_time_us).await? - cpu_after_burst;
     // The restarted node is a new process, so its CPU time covers only startup and catch-up.
-    let restarted_node_cpu = region.process_stat(region.last_node()?, procfs::cpu_us).await?;
+    let restarted_node_cpu = region.read_process_stat(region.last_node()?, procfs::cpu_time_us).await?;
 
     report.add_metric("catch-up: missed writes", writes as f64, "", "");
     report.add_metric(

@@ -6,13 +6,13 @@ use sojourn_client::{Auth, Changes};
 use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
 
-use super::region::RecoveryFixture;
+use super::fixture::RecoveryFixture;
 use crate::args::BenchArgs;
 use crate::procfs;
-use crate::report::Report;
-use crate::sessions::NAMESPACE;
+use crate::report::BenchReport;
+use crate::sessions::BENCH_NAMESPACE;
 
-pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
+pub(super) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
     let region = RecoveryFixture::start(args, 1, 0, EngineSection::default()).await?;
     let first_us = measure_login_cpu_us(&region, 0..5_000, |number| format!("user-{number}")).await?;
     // This run only builds up the user's sessions, so its result is ignored.
@@ -29,9 +29,13 @@ async fn measure_login_cpu_us(
     user_name: fn(u32) -> String,
 ) -> Result<f64, CliError> {
     let node = region.last_node()?;
-    let before = region.process_stat(node, procfs::cpu_us).await?;
+    let before = region.read_process_stat(node, procfs::cpu_time_us).await?;
     for number in logins.clone() {
-        region.client.create(NAMESPACE).changes(Changes::new().auth(Auth::new(user_name(number)))).await?;
+        region
+            .client
+            .create(BENCH_NAMESPACE)
+            .changes(Changes::new().auth(Auth::new(user_name(number))))
+            .await?;
     }
-    Ok((region.process_stat(node, procfs::cpu_us).await? - before) / logins.len() as f64)
+    Ok((region.read_process_stat(node, procfs::cpu_time_us).await? - before) / logins.len() as f64)
 }

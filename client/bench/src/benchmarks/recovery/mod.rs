@@ -3,17 +3,17 @@
 
 mod burst;
 mod catch_up;
+mod fixture;
 mod logins;
-mod region;
 mod repair;
 mod restarts;
 
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 
 use crate::args::BenchArgs;
-use crate::report::Report;
+use crate::report::BenchReport;
 
-pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) {
+pub(crate) async fn run(args: &BenchArgs, progress: &ProgressSpinner, report: &mut BenchReport) {
     report
         .run_benchmark(progress, "catch-up from the log", async |report| catch_up::run(args, report).await)
         .await;

@@ -4,42 +4,55 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::region::RecoveryFixture;
+use super::fixture::RecoveryFixture;
 use crate::args::BenchArgs;
 use crate::benchmarks::CHECKPOINT_WAIT;
-use crate::benchmarks::scrape::sent_bytes;
-use crate::report::Report;
-use crate::sessions::NAMESPACE;
+use crate::benchmarks::scrape::scrape_sent_bytes;
+use crate::report::BenchReport;
+use crate::sessions::BENCH_NAMESPACE;
 
 const CHANGED_SESSION_COUNTS: [usize; 3] = [0, 100, 10_000];
-const LOG_BYTES_MAX: u64 = 16 << 20;
+const REPLICATION_LOG_BYTES_MAX: u64 = 16 << 20;
 
-pub(super) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) -> Result<(), CliError> {
+pub(super) async fn run(
+    args: &BenchArgs,
+    progress: &ProgressSpinner,
+    report: &mut BenchReport,
+) -> Result<(), CliError> {
     let sessions = args.sessions as usize;
-    progress.set_step(format!("repair: creating {sessions} sessions"));
-    let engine = EngineSection { log_disk_bytes_max: Some(LOG_BYTES_MAX), ..EngineSection::default() };
+    progress.set_message(format!("repair: creating {sessions} sessions"));
+    let engine =
+        EngineSection { log_disk_bytes_max: Some(REPLICATION_LOG_BYTES_MAX), ..EngineSection::default() };
     let region = RecoveryFixture::start(args, 2, sessions, engine).await?;
     let content_bytes = u64::from(args.fields) * u64::from(args.value_bytes);
     for differences in CHANGED_SESSION_COUNTS.into_iter().filter(|differences| *differences <= sessions) {
-        progress.set_step(format!("repair: {differences} differences"));
+        progress.set_message(format!("repair: {differences} differences"));
         // A restart resets the last node's traffic counter, so restart it before reading the starting value.
         region.restart_last_node().await?;
-        let before = sent_bytes(&region.cluster, "repair").await?;
+        let before = scrape_sent_bytes(&region.cluster, "repair").await?;
         region.stop_last_node().await?;
         // Overwrite the same sessions until their first changes are trimmed from the log. This forces a
         // repair instead of a catch-up.
-        let writes =
-            if differences == 0 { 0 } else { differences + (2 * LOG_BYTES_MAX / content_bytes) as usize };
-        let write = |id| region.client.update(NAMESPACE, id, region.shape.set_all_attributes()).into_future();
+        let writes = if differences == 0 {
+            0
+        } else {
+            differences + (2 * REPLICATION_LOG_BYTES_MAX / content_bytes) as usize
+        };
+        let write = |id| {
+            region
+                .client
+                .update(BENCH_NAMESPACE, id, region.session_shape.changes_for_all_attributes())
+                .into_future()
+        };
         let writes = stream::iter(region.session_ids[..differences].iter().cycle().take(writes)).map(write);
         writes.buffer_unordered(args.callers as usize).try_for_each(async |_| Ok(())).await?;
         tokio::time::sleep(2 * CHECKPOINT_WAIT).await;
         region.restart_last_node().await?;
         region.wait_for_convergence().await?;
 
-        let bytes = sent_bytes(&region.cluster, "repair").await? - before;
+        let bytes = scrape_sent_bytes(&region.cluster, "repair").await? - before;
         let name = format!("repair of {differences} among {sessions} sessions");
         report.add_metric(&format!("{name}: bytes"), bytes, "B", "");
         if differences > 0 {

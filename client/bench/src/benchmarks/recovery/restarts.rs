@@ -5,29 +5,33 @@ use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use sojourn_proto::session::v1::{Changes, UpdateRequest, Value, value};
 use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::progress::Progress;
+use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::region::RecoveryFixture;
+use super::fixture::RecoveryFixture;
 use crate::args::BenchArgs;
-use crate::benchmarks::idle::IdleUsage;
-use crate::report::Report;
-use crate::sessions::NAMESPACE;
+use crate::benchmarks::idle::IdleResourceUsage;
+use crate::report::BenchReport;
+use crate::sessions::BENCH_NAMESPACE;
 use crate::tls;
 
 /// The number of sessions that the node writes after each restart. A restarted node writes under a new
 /// identity, so these writes add an entry to their partitions' version vectors.
 const SESSION_COUNT: usize = 200;
 
-pub(super) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) -> Result<(), CliError> {
+pub(super) async fn run(
+    args: &BenchArgs,
+    progress: &ProgressSpinner,
+    report: &mut BenchReport,
+) -> Result<(), CliError> {
     let region = RecoveryFixture::start(args, 3, SESSION_COUNT, EngineSection::default()).await?;
     write_sessions_on_last_node(&region).await?;
-    restart_and_write(&region).await?;
-    let after_one_restart = measure_overheads(&region).await?;
+    restart_last_node_and_write(&region).await?;
+    let after_one_restart = measure_token_size_and_idle_usage(&region).await?;
     for number in 2..=args.restarts {
-        progress.set_step(format!("restart {number} of {}", args.restarts));
-        restart_and_write(&region).await?;
+        progress.set_message(format!("restart {number} of {}", args.restarts));
+        restart_last_node_and_write(&region).await?;
     }
-    let after_many_restarts = measure_overheads(&region).await?;
+    let after_many_restarts = measure_token_size_and_idle_usage(&region).await?;
     let metrics = [("token size", "B"), ("gossip", "B/s"), ("idle CPU", "%")];
     for ((name, unit), (after_one_restart, after_many_restarts)) in
         metrics.into_iter().zip(after_one_restart.into_iter().zip(after_many_restarts))
@@ -43,15 +47,15 @@ pub(super) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Repo
     region.cluster.stop().await
 }
 
-async fn restart_and_write(region: &RecoveryFixture) -> Result<(), CliError> {
+async fn restart_last_node_and_write(region: &RecoveryFixture) -> Result<(), CliError> {
     region.restart_last_node().await?;
     write_sessions_on_last_node(region).await.map(drop)
 }
 
 /// Measures the three costs that restarts could increase. Returns the mean causal token size in bytes, an
 /// idle node's gossip traffic in bytes per second, and an idle node's CPU usage in percent.
-async fn measure_overheads(region: &RecoveryFixture) -> Result<[f64; 3], CliError> {
-    let idle = IdleUsage::measure(&region.cluster).await?;
+async fn measure_token_size_and_idle_usage(region: &RecoveryFixture) -> Result<[f64; 3], CliError> {
+    let idle = IdleResourceUsage::measure(&region.cluster).await?;
     Ok([write_sessions_on_last_node(region).await?, idle.gossip_bytes_per_s, idle.cpu_percent])
 }
 
@@ -61,13 +65,13 @@ async fn write_sessions_on_last_node(region: &RecoveryFixture) -> Result<f64, Cl
         tls::connect_channel(region.cluster.state(), &region.last_node()?.address).await?,
     );
     let write = async |id: &SessionId| {
-        let value = value::Kind::Data(region.shape.attribute_value(0));
+        let value = value::Kind::Data(region.session_shape.attribute_value(0));
         let value = Value { kind: Some(value) };
         let changes = Some(Changes {
-            set_attributes: [(region.shape.attribute_name(0), value)].into(),
+            set_attributes: [(region.session_shape.attribute_name(0), value)].into(),
             ..Changes::default()
         });
-        let namespace = NAMESPACE.to_owned();
+        let namespace = BENCH_NAMESPACE.to_owned();
         let session_id = id.reveal().to_owned();
         node.clone()
             .update(UpdateRequest { namespace, session_id, changes, ..UpdateRequest::default() })
@@ -77,7 +81,7 @@ async fn write_sessions_on_last_node(region: &RecoveryFixture) -> Result<f64, Cl
     for ids in region.session_ids.chunks(50) {
         let written = futures::future::try_join_all(ids.iter().map(write)).await;
         let written =
-            written.map_err(|status| CliError::Failed(format!("a write failed: {}", status.message())))?;
+            written.map_err(|status| CliError::Other(format!("a write failed: {}", status.message())))?;
         bytes += written.iter().map(|written| written.get_ref().causal_token.len()).sum::<usize>();
     }
     Ok(bytes as f64 / region.session_ids.len() as f64)

@@ -4,7 +4,7 @@ mod reference;
 
 use clap::CommandFactory;
 
-use sojourn_bench::args::{Mix, Part};
+use sojourn_bench::args::{BenchmarkKind, RequestMix};
 
 use super::*;
 
@@ -122,13 +122,13 @@ fn bench_parses_selection_and_rejects_empty_workload() {
         other => panic!("not bench: {other:?}"),
     };
     let all = parse(&[]).unwrap();
-    assert!(all.wants(&[Part::Memory]));
-    assert_eq!(all.mix().unwrap(), Mix { reads: 80, writes: 15, touches: 5 });
+    assert!(all.selects_any(&[BenchmarkKind::Memory]));
+    assert_eq!(all.request_mix().unwrap(), RequestMix { read_weight: 80, write_weight: 15, touch_weight: 5 });
     let some = parse(&["--only", "reads,synced"]).unwrap();
-    assert!(some.wants(&[Part::Unary, Part::Synced]));
-    assert!(!some.wants(&[Part::Unary, Part::Bytes]));
+    assert!(some.selects_any(&[BenchmarkKind::Unary, BenchmarkKind::Synced]));
+    assert!(!some.selects_any(&[BenchmarkKind::Unary, BenchmarkKind::Bytes]));
     let nothing = parse(&["--reads", "0", "--writes", "0", "--touches", "0"]).unwrap();
-    assert!(nothing.mix().unwrap_err().contains("nothing to do"));
+    assert!(nothing.request_mix().unwrap_err().contains("nothing to do"));
     assert!(parse(&["--skew", "9"]).is_err_and(|error: clap::Error| error.to_string().contains("0 to 4")));
     assert!(parse(&["--only", "everything"]).is_err());
 }

@@ -10,12 +10,12 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::link::{Link, LinkMode};
-use super::shape::InOrderArrivals;
+use super::conditions::InOrderArrivalScheduler;
+use super::link::{LinkMode, WanLink};
 use crate::host;
 
 /// The maximum number of bytes read from a socket at a time.
-const CHUNK_BYTES: usize = 16 * 1024;
+const READ_CHUNK_BYTES_MAX: usize = 16 * 1024;
 /// The maximum number of data chunks in flight in one direction of a connection. At the limit, the sender
 /// waits, as it would with a full TCP window. 256 chunks of 16 KiB sustain 800 Mbit/s at 40 ms latency.
 const IN_FLIGHT_CHUNKS_MAX: usize = 256;
@@ -23,23 +23,27 @@ const IN_FLIGHT_CHUNKS_MAX: usize = 256;
 /// A running TCP proxy. Dropping it closes the listener and all its connections.
 #[derive(Debug)]
 pub(crate) struct Proxy {
-    address: SocketAddr,
+    listen_address: SocketAddr,
     accept_task: JoinHandle<()>,
 }
 
 impl Proxy {
     /// Listens on a free local port and forwards each connection to `target`. Data sent to the target uses
     /// the `outbound` link, and data from the target uses `inbound`.
-    pub(crate) async fn start(target: String, outbound: Arc<Link>, inbound: Arc<Link>) -> io::Result<Self> {
+    pub(crate) async fn start(
+        target: String,
+        outbound: Arc<WanLink>,
+        inbound: Arc<WanLink>,
+    ) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let address = listener.local_addr()?;
+        let listen_address = listener.local_addr()?;
         let accept_task = host::spawn(accept_connections(listener, target, outbound, inbound));
-        Ok(Self { address, accept_task })
+        Ok(Self { listen_address, accept_task })
     }
 
     /// Returns the address on which the proxy listens.
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.address
+    pub(crate) fn listen_address(&self) -> SocketAddr {
+        self.listen_address
     }
 }
 
@@ -49,7 +53,12 @@ impl Drop for Proxy {
     }
 }
 
-async fn accept_connections(listener: TcpListener, target: String, outbound: Arc<Link>, inbound: Arc<Link>) {
+async fn accept_connections(
+    listener: TcpListener,
+    target: String,
+    outbound: Arc<WanLink>,
+    inbound: Arc<WanLink>,
+) {
     let mut connections = tokio::task::JoinSet::new();
     loop {
         tokio::select! {
@@ -61,7 +70,7 @@ async fn accept_connections(listener: TcpListener, target: String, outbound: Arc
     }
 }
 
-async fn proxy_connection(client: TcpStream, target: String, outbound: Arc<Link>, inbound: Arc<Link>) {
+async fn proxy_connection(client: TcpStream, target: String, outbound: Arc<WanLink>, inbound: Arc<WanLink>) {
     // With a linger time of zero, dropping the socket sends a TCP reset instead of closing it gracefully.
     if outbound.mode() == LinkMode::Reset || inbound.mode() == LinkMode::Reset {
         let _ = client.set_zero_linger();
@@ -87,7 +96,7 @@ async fn proxy_connection(client: TcpStream, target: String, outbound: Arc<Link>
 async fn forward_through_link(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),
-    link: &Link,
+    link: &WanLink,
 ) {
     let (sender, receiver) = mpsc::channel(IN_FLIGHT_CHUNKS_MAX);
     tokio::join!(read_and_schedule_chunks(from, sender, link), deliver_chunks(receiver, to, link));
@@ -96,10 +105,10 @@ async fn forward_through_link(
 async fn read_and_schedule_chunks(
     from: &mut (impl AsyncRead + Unpin),
     chunks: mpsc::Sender<(Vec<u8>, Instant)>,
-    link: &Link,
+    link: &WanLink,
 ) {
-    let mut arrival_order = InOrderArrivals::default();
-    let mut buffer = vec![0; CHUNK_BYTES];
+    let mut arrival_order = InOrderArrivalScheduler::default();
+    let mut buffer = vec![0; READ_CHUNK_BYTES_MAX];
     while let Ok(read @ 1..) = from.read(&mut buffer).await {
         let arrival = link.schedule_arrival(&mut arrival_order, read);
         if chunks.send((buffer[..read].to_vec(), arrival)).await.is_err() {
@@ -111,7 +120,7 @@ async fn read_and_schedule_chunks(
 async fn deliver_chunks(
     mut chunks: mpsc::Receiver<(Vec<u8>, Instant)>,
     to: &mut (impl AsyncWrite + Unpin),
-    link: &Link,
+    link: &WanLink,
 ) {
     while let Some((bytes, arrival)) = chunks.recv().await {
         link.wait_for_delivery(arrival).await;

@@ -1,14 +1,17 @@
 use std::time::Duration;
 
 use super::*;
-use crate::wan::LinkShape;
+use crate::wan::LinkConditions;
 
-fn link_with_delay(delay_ms: u64) -> Arc<Link> {
-    Arc::new(Link::new(LinkShape { delay: Duration::from_millis(delay_ms), ..LinkShape::default() }))
+fn link_with_delay(delay_ms: u64) -> Arc<WanLink> {
+    Arc::new(WanLink::new(LinkConditions {
+        one_way_latency: Duration::from_millis(delay_ms),
+        ..LinkConditions::default()
+    }))
 }
 
 /// Forwards data through `link` between two in-memory pipes, and returns the ends for writing and reading.
-fn pipe_through_link(link: Arc<Link>) -> (tokio::io::DuplexStream, tokio::io::DuplexStream) {
+fn pipe_through_link(link: Arc<WanLink>) -> (tokio::io::DuplexStream, tokio::io::DuplexStream) {
     let (entry, mut from) = tokio::io::duplex(1 << 16);
     let (mut to, exit) = tokio::io::duplex(1 << 16);
     host::spawn(async move { forward_through_link(&mut from, &mut to, &link).await });
@@ -61,12 +64,12 @@ async fn reset_closes_connections_and_rejects_new_ones() {
     let inbound = link_with_delay(0);
     let target = server.local_addr().unwrap().to_string();
     let proxy = Proxy::start(target, outbound.clone(), inbound).await.unwrap();
-    let mut caller = TcpStream::connect(proxy.address()).await.unwrap();
+    let mut caller = TcpStream::connect(proxy.listen_address()).await.unwrap();
     let (mut callee, _) = server.accept().await.unwrap();
     caller.write_all(b"x").await.unwrap();
     callee.read_u8().await.unwrap();
     outbound.set_mode(LinkMode::Reset);
     assert_eq!(caller.read(&mut [0; 1]).await.unwrap_or(0), 0);
-    let mut refused = TcpStream::connect(proxy.address()).await.unwrap();
+    let mut refused = TcpStream::connect(proxy.listen_address()).await.unwrap();
     assert_eq!(refused.read(&mut [0; 1]).await.unwrap_or(0), 0);
 }

@@ -12,7 +12,7 @@ use crate::command::{Changes, Create};
 use crate::session::{Body, Dot, Key, Name, Register, Session, SessionLimits, Value, ValueKind};
 
 /// The label that distinguishes the keys of policy records from other keys in the global partition.
-const RECORD_KIND: &str = "policy";
+const POLICY_RECORD_KIND: &str = "policy";
 
 /// The action to take when a login would exceed a principal's session limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -114,8 +114,8 @@ impl Policy {
 
     /// Derives the key of the record that stores a namespace's policy.
     #[must_use]
-    pub fn key(secret: &[u8; 32], namespace: &str) -> Key {
-        Key::global(secret, RECORD_KIND, &[namespace])
+    pub fn record_key(secret: &[u8; 32], namespace: &str) -> Key {
+        Key::global(secret, POLICY_RECORD_KIND, &[namespace])
     }
 
     /// Returns a policy with the timeouts of the named preset, or `None` if there is no such preset.
@@ -167,7 +167,7 @@ impl Policy {
 
     /// Returns the changes for a namespace logout, which ends all sessions created before `before_ms`.
     #[must_use]
-    pub fn end_sessions(before_ms: u64) -> Changes {
+    pub fn namespace_logout_changes(before_ms: u64) -> Changes {
         Changes {
             set_attributes: vec![(ENDED_BEFORE_ATTRIBUTE.into(), encode_setting(before_ms))],
             ..Changes::default()
@@ -315,6 +315,20 @@ impl Policy {
     #[doc(hidden)]
     pub fn create(&self, namespace: Arc<str>, limits: &SessionLimits) -> Create {
         self.to_create_command(namespace, limits)
+    }
+}
+
+impl Policy {
+    #[deprecated(note = "renamed to `record_key`")]
+    #[doc(hidden)]
+    pub fn key(secret: &[u8; 32], namespace: &str) -> Key {
+        Self::record_key(secret, namespace)
+    }
+
+    #[deprecated(note = "renamed to `namespace_logout_changes`")]
+    #[doc(hidden)]
+    pub fn end_sessions(before_ms: u64) -> Changes {
+        Self::namespace_logout_changes(before_ms)
     }
 }
 

@@ -2,7 +2,7 @@ use super::*;
 use crate::command::{Command, Update};
 use crate::step::testing::{dot, run_step};
 
-const LIMITS: fn() -> SessionLimits = SessionLimits::global;
+const LIMITS: fn() -> SessionLimits = SessionLimits::for_global_partition;
 
 fn record_after_writes(changes: &[(u16, Policy)]) -> Session {
     let mut record = None;
@@ -81,7 +81,8 @@ fn timeouts_apply_to_existing_sessions_only_with_tighten_at_once() {
 fn namespace_logout_survives_replacing_the_settings() {
     let limits = LIMITS();
     let mut state = record_after_writes(&[(1, Policy { sessions_max: Some(3), ..Policy::default() })]);
-    for (seq, changes) in [(2, Policy::end_sessions(7_000)), (3, Policy::default().to_changes())] {
+    for (seq, changes) in [(2, Policy::namespace_logout_changes(7_000)), (3, Policy::default().to_changes())]
+    {
         let command = Command::Update(Update { changes, ..Update::default() });
         state = run_step(Some(state), &command, dot(1, seq), seq, &limits).state;
     }

@@ -16,34 +16,34 @@ use super::entry::SessionListEntry;
 use super::entry::SessionListEntryHeader;
 use crate::command::{Changes, SetChange};
 use crate::session::codec::excerpt;
-use crate::session::epoch::{ENDED_SET, LOGOUTS_SET, covers};
+use crate::session::epoch::{ENDED_SESSIONS_SET, GLOBAL_LOGOUTS_SET, covers};
 use crate::session::{
     AuthBlock, Body, DecodeError, DecodeLimits, Dot, Key, Members, Session, Value, ValueKind, VersionVector,
 };
 
 /// The name of the set that lists the sessions that are exempt from a global logout. Each member is a session
 /// key followed by the logout's ID.
-const EXEMPTIONS_SET: &str = "kept";
+const LOGOUT_EXEMPTIONS_SET: &str = "kept";
 /// The reason recorded for a session that was ended to enforce the session limit.
 const SESSION_LIMIT_REASON: &[u8] = b"sessions_max";
 /// The name of the set that stores the session list. Each member is an encoded `SessionListEntry`.
-const SESSIONS_SET: &str = "sessions";
+const SESSION_LIST_SET: &str = "sessions";
 /// The name of the attribute that stores the principal's name.
 ///
 /// Every write that ends sessions sets it, because the change feed reports the name and cannot recover it
 /// from the hashed record key.
-const NAME_ATTRIBUTE: &str = "principal";
+const PRINCIPAL_NAME_ATTRIBUTE: &str = "principal";
 
 /// The session list of a principal (a user or machine) and its global logouts, decoded from its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Principal {
     /// For each global logout ID, the IDs of the writes that recorded the logout.
-    logouts: BTreeMap<Bytes, VersionVector>,
+    global_logouts: BTreeMap<Bytes, VersionVector>,
     /// The sessions that are exempt from a global logout, as pairs of session key and logout ID.
-    exemptions: BTreeSet<(Key, Bytes)>,
+    logout_exemptions: BTreeSet<(Key, Bytes)>,
     /// The sessions that were ended individually, each with the reason.
-    end_reasons: BTreeMap<Key, Arc<str>>,
-    sessions: BTreeMap<Key, SessionListEntry>,
+    session_end_reasons: BTreeMap<Key, Arc<str>>,
+    listed_sessions: BTreeMap<Key, SessionListEntry>,
 }
 
 /// Why a principal's record marks one of its sessions as ended.
@@ -78,7 +78,7 @@ impl Principal {
         is_wanted: impl Fn(SessionListEntryHeader) -> bool,
     ) -> Result<Self, DecodeError> {
         let is_wanted = |set: &str, member: &[u8]| {
-            set != SESSIONS_SET || SessionListEntryHeader::decode(member).is_some_and(&is_wanted)
+            set != SESSION_LIST_SET || SessionListEntryHeader::decode(member).is_some_and(&is_wanted)
         };
         let sets = excerpt::decode_filtered_sets(record, &DecodeLimits::default(), is_wanted)?;
         let mut principal = Self::default();
@@ -91,50 +91,54 @@ impl Principal {
     pub fn merged<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut combined = Self::default();
         for part in parts {
-            for (logout, dots) in &part.logouts {
-                combined.logouts.entry(logout.clone()).or_default().merge(dots.clone());
+            for (logout, dots) in &part.global_logouts {
+                combined.global_logouts.entry(logout.clone()).or_default().merge(dots.clone());
             }
-            combined.exemptions.extend(part.exemptions.iter().cloned());
-            part.end_reasons.iter().for_each(|(key, reason)| combined.add_end_reason(*key, reason.clone()));
-            part.sessions.values().for_each(|entry| combined.add_entry(entry.clone()));
+            combined.logout_exemptions.extend(part.logout_exemptions.iter().cloned());
+            part.session_end_reasons
+                .iter()
+                .for_each(|(key, reason)| combined.add_session_end_reason(*key, reason.clone()));
+            part.listed_sessions.values().for_each(|entry| combined.add_session_list_entry(entry.clone()));
         }
         combined
     }
 
-    fn add_end_reason(&mut self, key: Key, reason: Arc<str>) {
-        let existing = self.end_reasons.entry(key).or_insert_with(|| reason.clone());
+    fn add_session_end_reason(&mut self, key: Key, reason: Arc<str>) {
+        let existing = self.session_end_reasons.entry(key).or_insert_with(|| reason.clone());
         // If a session was ended twice, keep the lowest reason, so that all replicas report the same one.
         *existing = existing.clone().min(reason);
     }
 
-    fn add_entry(&mut self, entry: SessionListEntry) {
-        let existing = self.sessions.entry(entry.key).or_insert_with(|| entry.clone());
+    fn add_session_list_entry(&mut self, entry: SessionListEntry) {
+        let existing = self.listed_sessions.entry(entry.key).or_insert_with(|| entry.clone());
         // Entries are ordered by login time first, so this keeps the session's latest login.
         *existing = existing.clone().max(entry);
     }
 
     fn add_record_body(&mut self, body: &Body) {
-        for (logout, presence) in find_set(body, LOGOUTS_SET).into_iter().flatten() {
-            self.logouts.entry(logout.clone()).or_default().merge(presence.addition_vectors().0);
+        for (logout, presence) in find_set(body, GLOBAL_LOGOUTS_SET).into_iter().flatten() {
+            self.global_logouts.entry(logout.clone()).or_default().merge(presence.addition_vectors().0);
         }
-        self.exemptions
+        self.logout_exemptions
             .extend(logout_exemptions(body).map(|(key, logout)| (key, Bytes::copy_from_slice(logout))));
         individually_ended_sessions(body)
             .into_iter()
-            .for_each(|(key, reason)| self.add_end_reason(key, reason));
-        let present =
-            find_set(body, SESSIONS_SET).into_iter().flatten().filter(|(_, presence)| presence.is_present());
+            .for_each(|(key, reason)| self.add_session_end_reason(key, reason));
+        let present = find_set(body, SESSION_LIST_SET)
+            .into_iter()
+            .flatten()
+            .filter(|(_, presence)| presence.is_present());
         present
             .filter_map(|(member, _)| SessionListEntry::decode(member))
-            .for_each(|entry| self.add_entry(entry));
+            .for_each(|entry| self.add_session_list_entry(entry));
     }
 
     /// Returns the version vector that covers all known global logouts of the principal. A new login stores a
     /// copy, which shows that the login came after those logouts.
     #[must_use]
-    pub fn epoch(&self) -> VersionVector {
+    pub fn revocation_vector(&self) -> VersionVector {
         let mut epoch = VersionVector::new();
-        for logout in self.logouts.values() {
+        for logout in self.global_logouts.values() {
             epoch.merge(logout.clone());
         }
         epoch
@@ -151,34 +155,34 @@ impl Principal {
         sessions_max: usize,
         now_ms: u64,
     ) -> Option<SessionEndCause> {
-        self.end_cause_for_epoch(key, &auth.epoch_seen, sessions_max, now_ms)
+        self.end_cause_given_seen_logouts(key, &auth.epoch_seen, sessions_max, now_ms)
     }
 
     /// Like [`Self::end_cause`], but instead of the whole login takes only `epoch_seen`, the global logouts
     /// that the login had seen.
-    pub fn end_cause_for_epoch(
+    pub fn end_cause_given_seen_logouts(
         &self,
         key: &Key,
         epoch_seen: &VersionVector,
         sessions_max: usize,
         now_ms: u64,
     ) -> Option<SessionEndCause> {
-        if let Some(reason) = self.end_reasons.get(key) {
+        if let Some(reason) = self.session_end_reasons.get(key) {
             return Some(SessionEndCause::ByName { reason: reason.clone() });
         }
         // A session survives a global logout only if its login had already seen that logout, or if it is
         // exempt. A concurrent login therefore loses.
         let survives_logout = |(logout, dots): (&Bytes, &VersionVector)| {
-            covers(epoch_seen, dots) || self.exemptions.contains(&(*key, logout.clone()))
+            covers(epoch_seen, dots) || self.logout_exemptions.contains(&(*key, logout.clone()))
         };
-        if !self.logouts.iter().all(survives_logout) {
+        if !self.global_logouts.iter().all(survives_logout) {
             return Some(SessionEndCause::Everywhere);
         }
         let sessions_max =
             sessions_max + usize::from(crate::injected_bug!(SessionsMaxSparesOne) && sessions_max > 0);
         // An unlisted session cannot be ranked against the other logins, so the limit does not end it.
         let is_over_limit = sessions_max > 0
-            && self.sessions.contains_key(key)
+            && self.listed_sessions.contains_key(key)
             && self.sessions_newest_first(now_ms).take(sessions_max).all(|entry| entry.key != *key);
         is_over_limit.then_some(SessionEndCause::BySessionsMax)
     }
@@ -187,9 +191,9 @@ impl Principal {
     /// their absolute deadline.
     pub fn sessions_newest_first(&self, now_ms: u64) -> impl Iterator<Item = &SessionListEntry> {
         let live = |entry: &&SessionListEntry| {
-            entry.deadline_ms > now_ms && !self.end_reasons.contains_key(&entry.key)
+            entry.deadline_ms > now_ms && !self.session_end_reasons.contains_key(&entry.key)
         };
-        let mut entries: Vec<&SessionListEntry> = self.sessions.values().filter(live).collect();
+        let mut entries: Vec<&SessionListEntry> = self.listed_sessions.values().filter(live).collect();
         entries.sort_by(|a, b| b.cmp(a));
         entries.into_iter()
     }
@@ -202,11 +206,11 @@ impl Principal {
     #[must_use]
     pub fn next_login_ms(&self, now_ms: u64) -> u64 {
         /// How far a burst of logins may push login times ahead of the clock, in milliseconds.
-        const LEAD_MS_MAX: u64 = 50;
+        const LOGIN_TIME_LEAD_MS_MAX: u64 = 50;
 
-        let times = self.sessions.values().map(|entry| entry.login_ms);
+        let times = self.listed_sessions.values().map(|entry| entry.login_ms);
         times
-            .filter(|at_ms| (now_ms..now_ms + LEAD_MS_MAX).contains(at_ms))
+            .filter(|at_ms| (now_ms..now_ms + LOGIN_TIME_LEAD_MS_MAX).contains(at_ms))
             .max()
             .map_or(now_ms, |at_ms| at_ms + 1)
     }
@@ -231,29 +235,35 @@ impl Principal {
         now_ms: u64,
     ) -> Changes {
         // Remove expired entries, and the session's own earlier entry if this login is a step-up.
-        let obsolete =
-            self.sessions.values().filter(|listed| listed.key == entry.key || listed.deadline_ms <= now_ms);
+        let obsolete = self
+            .listed_sessions
+            .values()
+            .filter(|listed| listed.key == entry.key || listed.deadline_ms <= now_ms);
         let is_other =
             |listed: &&SessionListEntry| listed.key != entry.key && !inactive.contains(&listed.key);
         let mut ended =
-            eviction_members(self.sessions_newest_first(now_ms).filter(is_other), sessions_max, 1);
-        ended.extend(inactive.iter().map(|key| encode_keyed_member(key, SESSION_LIMIT_REASON)));
+            encode_evicted_sessions(self.sessions_newest_first(now_ms).filter(is_other), sessions_max, 1);
+        ended.extend(inactive.iter().map(|key| encode_key_with_suffix(key, SESSION_LIMIT_REASON)));
         // The new entry must not also be removed, which would happen if an identical entry were already
         // listed.
         build_set_changes([
             (
-                SESSIONS_SET,
+                SESSION_LIST_SET,
                 vec![entry.encode()],
                 obsolete.filter(|listed| *listed != entry).map(SessionListEntry::encode).collect(),
             ),
-            (ENDED_SET, ended, Vec::new()),
+            (ENDED_SESSIONS_SET, ended, Vec::new()),
         ])
     }
 
     /// Returns the changes that copy a session's list entry into the principal's current record, so that the
     /// entry outlives the older record. Returns `None` if the session is not listed.
     pub fn relist_session(&self, key: &Key) -> Option<Changes> {
-        Some(build_set_changes([(SESSIONS_SET, vec![self.sessions.get(key)?.encode()], Vec::new())]))
+        Some(build_set_changes([(
+            SESSION_LIST_SET,
+            vec![self.listed_sessions.get(key)?.encode()],
+            Vec::new(),
+        )]))
     }
 
     /// Returns the changes that remove an ended session from the list, or `None` if the session is not
@@ -263,10 +273,14 @@ impl Principal {
     /// of them valid again.
     #[must_use]
     pub fn unlist_session(&self, key: &Key, sessions_max: usize, now_ms: u64) -> Option<Changes> {
-        let entry = self.sessions.get(key)?;
+        let entry = self.listed_sessions.get(key)?;
         Some(build_set_changes([
-            (SESSIONS_SET, Vec::new(), vec![entry.encode()]),
-            (ENDED_SET, eviction_members(self.sessions_newest_first(now_ms), sessions_max, 0), Vec::new()),
+            (SESSION_LIST_SET, Vec::new(), vec![entry.encode()]),
+            (
+                ENDED_SESSIONS_SET,
+                encode_evicted_sessions(self.sessions_newest_first(now_ms), sessions_max, 0),
+                Vec::new(),
+            ),
         ]))
     }
 
@@ -276,11 +290,11 @@ impl Principal {
     /// of them valid again.
     #[must_use]
     pub fn end_session(&self, key: &Key, reason: &str, sessions_max: usize, now_ms: u64) -> Changes {
-        let mut ended = eviction_members(self.sessions_newest_first(now_ms), sessions_max, 0);
+        let mut ended = encode_evicted_sessions(self.sessions_newest_first(now_ms), sessions_max, 0);
         // If the session is itself over the limit, record only the caller's reason for it.
         ended.retain(|member| !member.starts_with(&key.0));
-        ended.push(encode_keyed_member(key, reason.as_bytes()));
-        build_set_changes([(ENDED_SET, ended, Vec::new())])
+        ended.push(encode_key_with_suffix(key, reason.as_bytes()));
+        build_set_changes([(ENDED_SESSIONS_SET, ended, Vec::new())])
     }
 
     /// Returns the changes that permanently end the oldest sessions beyond `sessions_max`.
@@ -290,8 +304,8 @@ impl Principal {
     #[must_use]
     pub fn evict_excess_sessions(&self, sessions_max: usize, now_ms: u64) -> Changes {
         build_set_changes([(
-            ENDED_SET,
-            eviction_members(self.sessions_newest_first(now_ms), sessions_max, 0),
+            ENDED_SESSIONS_SET,
+            encode_evicted_sessions(self.sessions_newest_first(now_ms), sessions_max, 0),
             Vec::new(),
         )])
     }
@@ -304,17 +318,17 @@ impl Principal {
     #[must_use]
     pub fn log_out_everywhere(&self, logout: [u8; 16], kept: Option<&Key>) -> Changes {
         let logout = Bytes::copy_from_slice(&logout);
-        let ended = self.sessions.values().filter(|entry| Some(&entry.key) != kept);
+        let ended = self.listed_sessions.values().filter(|entry| Some(&entry.key) != kept);
         let ended = ended.map(SessionListEntry::encode).collect();
         // The exemption includes the logout ID, so it does not protect the session from any other logout.
-        let mut kept: Vec<Bytes> = kept.map(|key| encode_keyed_member(key, &logout)).into_iter().collect();
+        let mut kept: Vec<Bytes> = kept.map(|key| encode_key_with_suffix(key, &logout)).into_iter().collect();
         if crate::injected_bug!(LogoutEverywhereEndsOne) {
-            kept.extend(self.sessions.keys().skip(1).map(|key| encode_keyed_member(key, &logout)));
+            kept.extend(self.listed_sessions.keys().skip(1).map(|key| encode_key_with_suffix(key, &logout)));
         }
         build_set_changes([
-            (LOGOUTS_SET, vec![logout], Vec::new()),
-            (EXEMPTIONS_SET, kept, Vec::new()),
-            (SESSIONS_SET, Vec::new(), ended),
+            (GLOBAL_LOGOUTS_SET, vec![logout], Vec::new()),
+            (LOGOUT_EXEMPTIONS_SET, kept, Vec::new()),
+            (SESSION_LIST_SET, Vec::new(), ended),
         ])
     }
 
@@ -322,10 +336,12 @@ impl Principal {
     /// name.
     #[must_use]
     pub fn with_principal_name(mut changes: Changes, principal: &str) -> Changes {
-        let ends_sessions = |change: &SetChange| [LOGOUTS_SET, ENDED_SET].contains(&&*change.name);
+        let ends_sessions =
+            |change: &SetChange| [GLOBAL_LOGOUTS_SET, ENDED_SESSIONS_SET].contains(&&*change.name);
         if changes.change_sets.iter().any(ends_sessions) {
             let bytes = Bytes::copy_from_slice(principal.as_bytes());
-            changes.set_attributes = vec![(NAME_ATTRIBUTE.into(), Value { kind: ValueKind::Text, bytes })];
+            changes.set_attributes =
+                vec![(PRINCIPAL_NAME_ATTRIBUTE.into(), Value { kind: ValueKind::Text, bytes })];
         }
         changes
     }
@@ -333,12 +349,15 @@ impl Principal {
 
 /// Returns the IDs of the global logouts in a principal's record.
 pub(super) fn logout_ids(body: &Body) -> impl Iterator<Item = &Bytes> {
-    find_set(body, LOGOUTS_SET).into_iter().flatten().map(|(logout, _)| logout)
+    find_set(body, GLOBAL_LOGOUTS_SET).into_iter().flatten().map(|(logout, _)| logout)
 }
 
 /// Returns the global logout exemptions in a principal's record, as pairs of session key and logout ID.
 fn logout_exemptions(body: &Body) -> impl Iterator<Item = (Key, &[u8])> {
-    find_set(body, EXEMPTIONS_SET).into_iter().flatten().filter_map(|(member, _)| decode_keyed_member(member))
+    find_set(body, LOGOUT_EXEMPTIONS_SET)
+        .into_iter()
+        .flatten()
+        .filter_map(|(member, _)| decode_key_with_suffix(member))
 }
 
 /// Returns the session that is exempt from the given global logout, if any.
@@ -348,15 +367,18 @@ pub(super) fn exempt_session(body: &Body, logout: &Bytes) -> Option<Key> {
 
 /// Returns the sessions that were ended individually, each with the reason.
 pub(super) fn individually_ended_sessions(body: &Body) -> Vec<(Key, Arc<str>)> {
-    let ended =
-        find_set(body, ENDED_SET).into_iter().flatten().filter_map(|(member, _)| decode_keyed_member(member));
+    let ended = find_set(body, ENDED_SESSIONS_SET)
+        .into_iter()
+        .flatten()
+        .filter_map(|(member, _)| decode_key_with_suffix(member));
     ended.map(|(key, reason)| (key, String::from_utf8_lossy(reason).into())).collect()
 }
 
 /// Returns the principal name that the write with the ID `dot` stored, and the time of that write in
 /// milliseconds since the Unix epoch.
 pub(super) fn principal_name_and_time(body: &Body, dot: Dot) -> Option<(Arc<str>, u64)> {
-    let write = body.attributes.get(NAME_ATTRIBUTE)?.writes().iter().find(|write| write.dot == dot)?;
+    let write =
+        body.attributes.get(PRINCIPAL_NAME_ATTRIBUTE)?.writes().iter().find(|write| write.dot == dot)?;
     let name = write.value.as_ref().map(|value| String::from_utf8_lossy(&value.bytes).into());
     Some((name?, write.hlc >> 16))
 }
@@ -366,24 +388,24 @@ fn find_set<'a>(body: &'a Body, name: &str) -> Option<&'a Members> {
 }
 
 /// Encodes a set member that consists of a session key followed by `suffix`.
-fn encode_keyed_member(key: &Key, suffix: &[u8]) -> Bytes {
+fn encode_key_with_suffix(key: &Key, suffix: &[u8]) -> Bytes {
     [&key.0[..], suffix].concat().into()
 }
 
-fn decode_keyed_member(member: &[u8]) -> Option<(Key, &[u8])> {
-    let (key, reason) = member.split_first_chunk::<16>()?;
-    Some((Key(*key), reason))
+fn decode_key_with_suffix(member: &[u8]) -> Option<(Key, &[u8])> {
+    let (key, suffix) = member.split_first_chunk::<16>()?;
+    Some((Key(*key), suffix))
 }
 
 /// Returns the members to add to `ENDED_SESSIONS_SET` to evict the oldest sessions beyond `sessions_max`.
 /// `reserved_slots` is the number of slots to keep free for new logins.
-fn eviction_members<'a>(
+fn encode_evicted_sessions<'a>(
     newest_first: impl Iterator<Item = &'a SessionListEntry>,
     sessions_max: usize,
     reserved_slots: usize,
 ) -> Vec<Bytes> {
     let victims = newest_first.skip(sessions_max.saturating_sub(reserved_slots)).filter(|_| sessions_max > 0);
-    victims.map(|victim| encode_keyed_member(&victim.key, SESSION_LIMIT_REASON)).collect()
+    victims.map(|victim| encode_key_with_suffix(&victim.key, SESSION_LIMIT_REASON)).collect()
 }
 
 /// Builds `Changes` from tuples of set name, members to add and members to remove. Omits sets that do not
@@ -469,6 +491,14 @@ impl Principal {
     #[doc(hidden)]
     pub fn named(changes: Changes, principal: &str) -> Changes {
         Self::with_principal_name(changes, principal)
+    }
+}
+
+impl Principal {
+    #[deprecated(note = "renamed to `revocation_vector`")]
+    #[doc(hidden)]
+    pub fn epoch(&self) -> VersionVector {
+        self.revocation_vector()
     }
 }
 

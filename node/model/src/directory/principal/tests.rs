@@ -38,7 +38,7 @@ impl Replica {
     }
 
     fn log_in(&mut self, number: u8, login_ms: u64, sessions_max: usize) -> AuthBlock {
-        let auth = AuthBlock { epoch_seen: self.principal().epoch(), ..AuthBlock::default() };
+        let auth = AuthBlock { epoch_seen: self.principal().revocation_vector(), ..AuthBlock::default() };
         self.write(self.principal().record_login(&entry(number, login_ms), sessions_max, &[], NOW_MS));
         auth
     }
@@ -49,8 +49,9 @@ impl Replica {
 
     fn end_cause(&self, number: u8, auth: &AuthBlock) -> Option<SessionEndCause> {
         let ended = self.principal().end_cause(&key(number), auth, 0, NOW_MS);
-        let ends_any =
-            |record: &Session| epoch::ends_any_session(&record.encode(), &DecodeLimits::default()).unwrap();
+        let ends_any = |record: &Session| {
+            epoch::contains_any_logout(&record.encode(), &DecodeLimits::default()).unwrap()
+        };
         assert!(ended.is_none() || self.record.as_ref().is_some_and(ends_any), "a glance is enough");
         ended
     }
@@ -269,7 +270,7 @@ proptest! {
 fn detects_ended_sessions_without_decoding_the_record() {
     let ends_any = |replica: &Replica| {
         let record = replica.record.as_ref().unwrap().encode();
-        epoch::ends_any_session(&record, &DecodeLimits::default()).unwrap()
+        epoch::contains_any_logout(&record, &DecodeLimits::default()).unwrap()
     };
     let mut local = Replica::new(1);
     local.log_in(1, 10, 0);

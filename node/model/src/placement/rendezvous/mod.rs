@@ -16,10 +16,10 @@ use super::{Layout, LayoutNode, RegionReplicas};
 use crate::session::ReplicaId;
 
 /// The seed of the placement hash. Changing it changes every layout.
-const HASH_SEED: u64 = 0x736f_6a6f_7572_6e01;
+const PLACEMENT_HASH_SEED: u64 = 0x736f_6a6f_7572_6e01;
 
 /// The number of fractional bits in a fixed-point logarithm.
-const FRACTION_BITS: u32 = 32;
+const LOG2_FRACTION_BITS: u32 = 32;
 
 impl Layout {
     /// Computes a layout with `partition_count` session partitions, followed by the global partition, which
@@ -39,9 +39,9 @@ impl Layout {
         for node in nodes {
             regions.entry(&node.region).or_default().push(node);
         }
-        let sessions =
-            (0..partition_count).map(|partition| place_partition(partition, replicas_per_region, &regions));
-        let global = place_partition(partition_count, u32::MAX, &regions);
+        let sessions = (0..partition_count)
+            .map(|partition| choose_partition_replicas(partition, replicas_per_region, &regions));
+        let global = choose_partition_replicas(partition_count, u32::MAX, &regions);
         Self {
             version,
             partition_count,
@@ -52,21 +52,21 @@ impl Layout {
     }
 }
 
-fn place_partition(
+fn choose_partition_replicas(
     partition: u32,
     replicas_per_region: u32,
     regions: &BTreeMap<&str, Vec<&LayoutNode>>,
 ) -> RegionReplicas {
     let replicas_max = usize::try_from(replicas_per_region).unwrap_or(usize::MAX);
     let place_in_region = |nodes: &[&LayoutNode]| {
-        let mut scored: Vec<(Score, &str)> =
-            nodes.iter().map(|node| (Score::compute(partition, node), &*node.zone)).collect();
+        let mut scored: Vec<(RendezvousScore, &str)> =
+            nodes.iter().map(|node| (RendezvousScore::compute(partition, node), &*node.zone)).collect();
         scored.sort_by_key(|(score, _)| Reverse(*score));
         scored.dedup_by_key(|(score, _)| score.replica);
         // Pick zones round-robin: first the best node of each zone, then the second best of each, and so on.
         // A node without a zone counts as its own zone, so without zones the scores alone decide.
         let mut last_turn_by_zone: BTreeMap<&str, usize> = BTreeMap::new();
-        let with_turn = |(score, zone): (Score, _)| {
+        let with_turn = |(score, zone): (RendezvousScore, _)| {
             if str::is_empty(zone) || crate::injected_bug!(ZonesAreIgnored) {
                 return (0, score.replica);
             }
@@ -83,33 +83,37 @@ fn place_partition(
 /// A node's rendezvous hashing score for a partition. It is stored as the fraction `weight /
 /// negative_log_hash`, so that comparisons are exact.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Score {
+struct RendezvousScore {
     weight: u64,
     /// The negative logarithm of the hash of the node and the partition, in fixed point.
-    distance: u64,
+    negative_log_hash: u64,
     replica: ReplicaId,
 }
 
-impl Score {
+impl RendezvousScore {
     fn compute(partition: u32, node: &LayoutNode) -> Self {
         let mut input = [0; 6];
         input[..4].copy_from_slice(&partition.to_be_bytes());
         input[4..].copy_from_slice(&node.replica.0.to_be_bytes());
-        let hash = xxh3_64_with_seed(&input, HASH_SEED);
-        Self { weight: u64::from(node.weight.max(1)), distance: minus_log2(hash), replica: node.replica }
+        let hash = xxh3_64_with_seed(&input, PLACEMENT_HASH_SEED);
+        Self {
+            weight: u64::from(node.weight.max(1)),
+            negative_log_hash: minus_log2(hash),
+            replica: node.replica,
+        }
     }
 }
 
-impl Ord for Score {
+impl Ord for RendezvousScore {
     fn cmp(&self, other: &Self) -> Ordering {
         // Cross-multiply to compare the fractions without rounding.
-        let left = u128::from(self.weight) * u128::from(other.distance);
-        let right = u128::from(other.weight) * u128::from(self.distance);
+        let left = u128::from(self.weight) * u128::from(other.negative_log_hash);
+        let right = u128::from(other.weight) * u128::from(self.negative_log_hash);
         left.cmp(&right).then(self.replica.cmp(&other.replica))
     }
 }
 
-impl PartialOrd for Score {
+impl PartialOrd for RendezvousScore {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -123,7 +127,7 @@ fn minus_log2(hash: u64) -> u64 {
     let zeros = hash.leading_zeros();
     let mut mantissa = u128::from(hash) << zeros;
     let mut fraction = 0u64;
-    for _ in 0..FRACTION_BITS {
+    for _ in 0..LOG2_FRACTION_BITS {
         // The mantissa is in [1, 2), with 63 fractional bits. Squaring it doubles its logarithm, so the next
         // bit is 1 exactly if the square reaches 2.
         mantissa = (mantissa * mantissa) >> 63;
@@ -133,8 +137,8 @@ fn minus_log2(hash: u64) -> u64 {
             fraction |= 1;
         }
     }
-    let log2 = (u64::from(63 - zeros) << FRACTION_BITS) | fraction;
-    ((64u64 << FRACTION_BITS) - log2).max(1)
+    let log2 = (u64::from(63 - zeros) << LOG2_FRACTION_BITS) | fraction;
+    ((64u64 << LOG2_FRACTION_BITS) - log2).max(1)
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ fn partitions_per_node(layout: &Layout, region: &str) -> BTreeMap<ReplicaId, usi
 fn fixed_point_logarithm_matches_floating_point() {
     for hash in [1, 2, 3, 1 << 20, u64::MAX / 3, u64::MAX / 2, u64::MAX - 5, 0x1234_5678_9abc_def0] {
         let exact = 64.0 - (hash as f64).log2();
-        let ours = minus_log2(hash) as f64 / (1u64 << FRACTION_BITS) as f64;
+        let ours = minus_log2(hash) as f64 / (1u64 << LOG2_FRACTION_BITS) as f64;
         assert!((exact - ours).abs() < 1e-6, "{hash}: {ours} instead of {exact}");
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::origins::OriginTable;
 use super::read::Reader;
-use super::{DecodeError, IDLE_TIMEOUT_ATTRIBUTE, Section, header};
+use super::{DecodeError, IDLE_TIMEOUT_ATTRIBUTE, RecordSection, header};
 use crate::session::counter::{AMOUNT_MAX, Share};
 use crate::session::rotation::REPLACED_IDS_MAX;
 use crate::session::{
@@ -22,15 +22,16 @@ const OUT_OF_ORDER_ERROR: DecodeError = DecodeError::Malformed("entries out of o
 #[derive(Clone)]
 pub(crate) struct Decoder<'a> {
     pub(crate) reader: Reader<'a>,
-    pub(crate) origins: OriginTable,
-    pub(crate) created_ms: u64,
+    pub(crate) origin_table: OriginTable,
+    pub(crate) session_created_ms: u64,
 }
 
 pub(super) fn decode_session(record: &Bytes, items_max: usize) -> Result<Session, DecodeError> {
     let mut reader = Reader::new(record, items_max);
-    let (head, origins) = header::read_header(&mut reader)?;
-    let mut decoder = Decoder { reader, origins, created_ms: head.created.wall_ms() };
-    let root = if head.revoked {
+    let (record_header, origin_table) = header::read_header(&mut reader)?;
+    let mut decoder =
+        Decoder { reader, origin_table, session_created_ms: record_header.creation_stamp.wall_ms() };
+    let root = if record_header.is_revoked {
         SessionState::Revoked(decoder.read_revocation()?)
     } else {
         SessionState::Live(decoder.read_body()?)
@@ -38,19 +39,19 @@ pub(super) fn decode_session(record: &Bytes, items_max: usize) -> Result<Session
     decoder.finish()?;
     if let SessionState::Live(body) = &root
         && body.lapsed.is_some()
-        && !head.complete
+        && !record_header.is_complete
     {
         return Err(DecodeError::Malformed("idle expiry marker in an incomplete record"));
     }
-    let birth = head.to_creation_metadata();
-    Ok(Session { birth, complete: head.complete, root })
+    let birth = record_header.to_creation_metadata();
+    Ok(Session { birth, complete: record_header.is_complete, root })
 }
 
 impl<'a> Decoder<'a> {
     /// Checks that the whole record was read, and that the record referred to every writer in its origin
     /// table.
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
-        self.origins.check_all_referenced()?;
+        self.origin_table.check_all_referenced()?;
         self.reader.finish()
     }
 
@@ -61,41 +62,41 @@ impl<'a> Decoder<'a> {
     }
 
     fn read_stamp(&mut self) -> Result<Stamp, DecodeError> {
-        let hlc = self.reader.read_hlc(self.created_ms)?;
+        let hlc = self.reader.read_hlc(self.session_created_ms)?;
         let index = self.reader.read_varint()?;
-        Ok(Stamp { hlc, origin: self.origins.resolve_index(index)? })
+        Ok(Stamp { hlc, origin: self.origin_table.resolve_index(index)? })
     }
 
-    pub(crate) fn read_lapse(&mut self, sections: u8) -> Result<Option<Stamp>, DecodeError> {
-        if Section::Lapse.is_in(sections) { self.read_stamp().map(Some) } else { Ok(None) }
+    pub(crate) fn read_lapse_stamp(&mut self, sections: u8) -> Result<Option<Stamp>, DecodeError> {
+        if RecordSection::Lapse.is_in_mask(sections) { self.read_stamp().map(Some) } else { Ok(None) }
     }
 
     fn read_body(&mut self) -> Result<Body, DecodeError> {
-        let sections = Section::read_mask(&mut self.reader)?;
+        let sections = RecordSection::read_mask(&mut self.reader)?;
         let mut body = Body { last_seen_ms: self.read_last_seen_ms(sections)?, ..Body::default() };
-        body.lapsed = self.read_lapse(sections)?;
+        body.lapsed = self.read_lapse_stamp(sections)?;
         body.ids = self.read_rotations(sections)?;
         body.replays = self.read_replays(sections)?;
-        if Section::Auth.is_in(sections) {
+        if RecordSection::Auth.is_in_mask(sections) {
             body.auth = self.read_register(Self::read_auth)?;
         }
-        if Section::Attributes.is_in(sections) {
+        if RecordSection::Attributes.is_in_mask(sections) {
             self.read_attributes(&mut body)?;
         }
-        if Section::Counters.is_in(sections) {
+        if RecordSection::Counters.is_in_mask(sections) {
             body.counters = self.read_named_entries(Self::read_counter)?;
         }
-        if Section::Sets.is_in(sections) {
-            body.sets = self.read_named_entries(Self::read_members)?;
+        if RecordSection::Sets.is_in_mask(sections) {
+            body.sets = self.read_named_entries(Self::read_set_members)?;
         }
         Ok(body)
     }
 
     pub(crate) fn read_last_seen_ms(&mut self, sections: u8) -> Result<u64, DecodeError> {
-        if !Section::LastSeen.is_in(sections) {
+        if !RecordSection::LastSeen.is_in_mask(sections) {
             return Ok(0);
         }
-        let last_seen_ms = self.created_ms.wrapping_add(self.reader.read_varint()?);
+        let last_seen_ms = self.session_created_ms.wrapping_add(self.reader.read_varint()?);
         // Zero is encoded by omitting the section, so an explicit zero is not canonical.
         if last_seen_ms == 0 {
             return Err(DecodeError::Malformed("last-seen time is zero"));
@@ -104,7 +105,7 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn read_rotations(&mut self, sections: u8) -> Result<Register<Rotation>, DecodeError> {
-        if Section::Rotations.is_in(sections) {
+        if RecordSection::Rotations.is_in_mask(sections) {
             self.read_register(Self::read_rotation)
         } else {
             Ok(Register::default())
@@ -137,23 +138,23 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn read_replays(&mut self, sections: u8) -> Result<Replays, DecodeError> {
-        if !Section::Replays.is_in(sections) {
+        if !RecordSection::Replays.is_in_mask(sections) {
             return Ok(Replays::default());
         }
         let mut marks = Vec::new();
         for _ in 0..self.reader.read_varint()? {
             self.reader.count_item()?;
             let index = self.reader.read_varint()?;
-            let dot = Dot { origin: self.origins.resolve_index(index)?, seq: self.read_seq()? };
-            marks.push(Replay { hlc: self.reader.read_hlc(self.created_ms)?, dot });
+            let dot = Dot { origin: self.origin_table.resolve_index(index)?, seq: self.read_seq()? };
+            marks.push(Replay { hlc: self.reader.read_hlc(self.session_created_ms)?, dot });
         }
-        Replays::from_marks(marks).ok_or(OUT_OF_ORDER_ERROR)
+        Replays::from_sorted_attempts(marks).ok_or(OUT_OF_ORDER_ERROR)
     }
 
     fn read_attributes(&mut self, body: &mut Body) -> Result<(), DecodeError> {
         let mut items: Vec<(Name, Register<Value>)> = Vec::new();
-        let mut names = NameReader::default();
-        while let Some(name) = names.next(&mut self.reader)? {
+        let mut names = EntryNameReader::default();
+        while let Some(name) = names.read_next_name(&mut self.reader)? {
             if name == IDLE_TIMEOUT_ATTRIBUTE {
                 body.idle_timeout_ms = self.read_register(Self::read_duration_ms)?;
             } else {
@@ -192,11 +193,11 @@ impl<'a> Decoder<'a> {
         sections: u8,
         read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Option<T>, DecodeError> {
-        if !Section::Attributes.is_in(sections) {
+        if !RecordSection::Attributes.is_in_mask(sections) {
             return Ok(None);
         }
         let saved_reader = self.reader.clone();
-        if Section::Auth.is_in(sections) {
+        if RecordSection::Auth.is_in_mask(sections) {
             self.skip_auth()?;
         }
         let is_changed = self.reader.read_raw_name()?.0 == IDLE_TIMEOUT_ATTRIBUTE.as_bytes();
@@ -210,8 +211,8 @@ impl<'a> Decoder<'a> {
         read: impl Fn(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<BTreeMap<Name, T>, DecodeError> {
         let mut items: Vec<(Name, T)> = Vec::new();
-        let mut names = NameReader::default();
-        while let Some(name) = names.next(&mut self.reader)? {
+        let mut names = EntryNameReader::default();
+        while let Some(name) = names.read_next_name(&mut self.reader)? {
             items.push((Arc::from(name), read(self)?));
         }
         // The items are sorted, so collecting them builds the map in one pass.
@@ -226,7 +227,7 @@ impl<'a> Decoder<'a> {
         loop {
             let (dot, flags) = self.read_dot_and_flags()?;
             let seen = if flags & 2 == 0 { VersionVector::new() } else { self.read_causal_context(dot)? };
-            let hlc = self.reader.read_hlc(self.created_ms)?;
+            let hlc = self.reader.read_hlc(self.session_created_ms)?;
             writes.push(Write { dot, hlc, seen, value: value(self)? });
             if flags & 1 == 0 {
                 break;
@@ -241,7 +242,7 @@ impl<'a> Decoder<'a> {
     pub(crate) fn read_dot_and_flags(&mut self) -> Result<(Dot, u64), DecodeError> {
         self.reader.count_item()?;
         let head = self.reader.read_varint()?;
-        let origin = self.origins.resolve_index(head >> 2)?;
+        let origin = self.origin_table.resolve_index(head >> 2)?;
         Ok((Dot { origin, seq: self.read_seq()? }, head & 3))
     }
 
@@ -265,7 +266,7 @@ impl<'a> Decoder<'a> {
         for _ in 0..self.reader.read_varint()? {
             self.reader.count_item()?;
             let index = self.reader.read_varint()?;
-            let origin = self.origins.resolve_index(index)?;
+            let origin = self.origin_table.resolve_index(index)?;
             check_ascending(vector.dots.last_key_value().map(|(last, _)| last), &origin)?;
             vector.dots.insert(origin, self.read_seq()?);
         }
@@ -286,7 +287,11 @@ impl<'a> Decoder<'a> {
             _ if head == 0 => return Ok(None),
             _ => return Err(DecodeError::Malformed("unknown value type")),
         };
-        Ok(Some(ValueView { kind, bytes: self.reader.read_raw(head >> 2)?, record: self.reader.record() }))
+        Ok(Some(ValueView {
+            kind,
+            bytes: self.reader.read_slice(head >> 2)?,
+            record_buffer: self.reader.record(),
+        }))
     }
 
     pub(crate) fn read_auth(&mut self) -> Result<Option<AuthBlock>, DecodeError> {
@@ -295,17 +300,17 @@ impl<'a> Decoder<'a> {
 
     pub(crate) fn read_auth_view(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
         // The level is stored plus one, so that 0 can mean a removed login.
-        let Some(level) = self.reader.read_varint()?.checked_sub(1) else { return Ok(None) };
-        let level = u32::try_from(level)
+        let Some(assurance_level) = self.reader.read_varint()?.checked_sub(1) else { return Ok(None) };
+        let assurance_level = u32::try_from(assurance_level)
             .map_err(|_| DecodeError::Malformed("authentication level exceeds 32 bits"))?;
         Ok(Some(AuthView {
-            level,
+            assurance_level,
             principal: self.reader.read_prefixed_str()?,
-            auth_time_ms: self.created_ms.wrapping_add(zigzag_decode(self.reader.read_varint()?)),
+            auth_time_ms: self.session_created_ms.wrapping_add(zigzag_decode(self.reader.read_varint()?)),
             methods: self.read_strings()?,
             roles: self.read_strings()?,
             csrf_secret: self.reader.read_prefixed_slice()?,
-            epoch_seen: self.read_version_vector()?,
+            seen_global_logouts: self.read_version_vector()?,
         }))
     }
 
@@ -320,20 +325,20 @@ impl<'a> Decoder<'a> {
 
     pub(super) fn read_counter(&mut self) -> Result<Counter, DecodeError> {
         let mut counter = Counter::default();
-        self.for_each_share(|share| counter.insert_share(share))?;
+        self.for_each_counter_share(|share| counter.insert_share(share))?;
         Ok(counter)
     }
 
-    pub(crate) fn for_each_share(&mut self, mut visit: impl FnMut(Share)) -> Result<(), DecodeError> {
+    pub(crate) fn for_each_counter_share(&mut self, mut visit: impl FnMut(Share)) -> Result<(), DecodeError> {
         let mut last = None;
         for _ in 0..self.reader.read_varint()? {
             self.reader.count_item()?;
             let head = self.reader.read_varint()?;
-            let origin = self.origins.resolve_index(head >> 2)?;
+            let origin = self.origin_table.resolve_index(head >> 2)?;
             check_ascending(last.as_ref(), &origin)?;
             last = Some(origin);
-            let added = self.read_amount(head & 2 != 0)?;
-            let subtracted = self.read_amount(head & 1 != 0)?;
+            let added = self.read_counter_amount(head & 2 != 0)?;
+            let subtracted = self.read_counter_amount(head & 1 != 0)?;
             if added == 0 && subtracted == 0 {
                 return Err(DecodeError::Malformed("empty counter share"));
             }
@@ -342,7 +347,7 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    fn read_amount(&mut self, is_present: bool) -> Result<u64, DecodeError> {
+    fn read_counter_amount(&mut self, is_present: bool) -> Result<u64, DecodeError> {
         if !is_present {
             return Ok(0);
         }
@@ -352,18 +357,18 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    pub(super) fn read_members(&mut self) -> Result<Members, DecodeError> {
+    pub(super) fn read_set_members(&mut self) -> Result<Members, DecodeError> {
         let mut members = Members::new();
-        self.for_each_member(|decoder, member| {
+        self.for_each_set_member(|decoder, member| {
             let mut presence = Presence::default();
-            decoder.for_each_addition(|dot, is_active| presence.record_addition(dot, is_active))?;
+            decoder.for_each_member_addition(|dot, is_active| presence.record_addition(dot, is_active))?;
             members.insert(member, presence);
             Ok(())
         })?;
         Ok(members)
     }
 
-    pub(crate) fn for_each_member(
+    pub(crate) fn for_each_set_member(
         &mut self,
         mut visit: impl FnMut(&mut Self, Bytes) -> Result<(), DecodeError>,
     ) -> Result<(), DecodeError> {
@@ -380,12 +385,15 @@ impl<'a> Decoder<'a> {
 
     /// Reads the writes that added one member to a set. Calls `visit` with each write's ID, and with whether
     /// that addition is still in effect.
-    pub(crate) fn for_each_addition(&mut self, mut visit: impl FnMut(Dot, bool)) -> Result<(), DecodeError> {
+    pub(crate) fn for_each_member_addition(
+        &mut self,
+        mut visit: impl FnMut(Dot, bool),
+    ) -> Result<(), DecodeError> {
         let mut last = None;
         for _ in 0..self.reader.read_varint()? {
             self.reader.count_item()?;
             let head = self.reader.read_varint()?;
-            let origin = self.origins.resolve_index(head >> 1)?;
+            let origin = self.origin_table.resolve_index(head >> 1)?;
             check_ascending(last.as_ref(), &origin)?;
             last = Some(origin);
             visit(Dot { origin, seq: self.read_seq()? }, head & 1 == 1);
@@ -401,13 +409,16 @@ impl<'a> Decoder<'a> {
         if flags & 2 != 0 {
             self.skip_version_vector()?;
         }
-        Ok((Stamp { hlc: self.reader.read_hlc(self.created_ms)?, origin: dot.origin }, flags & 1 == 1))
+        Ok((
+            Stamp { hlc: self.reader.read_hlc(self.session_created_ms)?, origin: dot.origin },
+            flags & 1 == 1,
+        ))
     }
 
     /// Skips the metadata of a register write, and stops before its value. Returns the same flags as
     /// [`Self::read_dot_and_flags`].
     #[inline(always)]
-    fn skip_to_value(&mut self) -> Result<u8, DecodeError> {
+    fn skip_write_metadata(&mut self) -> Result<u8, DecodeError> {
         let flags = self.reader.skip_varint()?;
         self.reader.skip_varint()?;
         if flags & 2 != 0 {
@@ -424,7 +435,7 @@ impl<'a> Decoder<'a> {
     #[inline(always)]
     pub(crate) fn skip_attribute(&mut self) -> Result<(), DecodeError> {
         loop {
-            let flags = self.skip_to_value()?;
+            let flags = self.skip_write_metadata()?;
             self.reader.skip_value()?;
             if flags & 1 == 0 {
                 return Ok(());
@@ -433,12 +444,12 @@ impl<'a> Decoder<'a> {
     }
 
     /// Skips a set, and returns its number of members, including removed ones.
-    pub(crate) fn skip_members(&mut self) -> Result<usize, DecodeError> {
+    pub(crate) fn skip_set_members(&mut self) -> Result<usize, DecodeError> {
         let members = self.reader.read_usize()?;
         for _ in 0..members {
             self.reader.count_item()?;
             self.reader.read_prefixed_slice()?;
-            self.for_each_addition(|_, _| {})?;
+            self.for_each_member_addition(|_, _| {})?;
         }
         Ok(members)
     }
@@ -446,7 +457,7 @@ impl<'a> Decoder<'a> {
     /// Skips all writes of the login register.
     pub(crate) fn skip_auth(&mut self) -> Result<(), DecodeError> {
         loop {
-            let flags = self.skip_to_value()?;
+            let flags = self.skip_write_metadata()?;
             // The level is stored plus one, so 0 means a removed login, which has no other fields.
             if self.reader.read_varint()? != 0 {
                 // Skip the principal, the authentication time, the methods and roles, the CSRF secret and the
@@ -468,15 +479,18 @@ impl<'a> Decoder<'a> {
     }
 
     fn skip_version_vector(&mut self) -> Result<(), DecodeError> {
-        self.for_each_dot(|_| {})
+        self.for_each_version_vector_entry(|_| {})
     }
 
     /// Reads a version vector, and calls `visit` for each of its entries.
-    pub(super) fn for_each_dot(&mut self, mut visit: impl FnMut(Dot)) -> Result<(), DecodeError> {
+    pub(super) fn for_each_version_vector_entry(
+        &mut self,
+        mut visit: impl FnMut(Dot),
+    ) -> Result<(), DecodeError> {
         for _ in 0..self.reader.read_varint()? {
             self.reader.count_item()?;
             let index = self.reader.read_varint()?;
-            visit(Dot { origin: self.origins.resolve_index(index)?, seq: self.read_seq()? });
+            visit(Dot { origin: self.origin_table.resolve_index(index)?, seq: self.read_seq()? });
         }
         Ok(())
     }
@@ -490,13 +504,13 @@ pub(crate) fn name_equals(encoded: &[u8], name: &str) -> bool {
 
 /// Reads the entry names of one section, and checks that they are strictly ascending.
 #[derive(Debug, Default)]
-pub(crate) struct NameReader<'a> {
+pub(crate) struct EntryNameReader<'a> {
     previous_name: Option<&'a str>,
     is_finished: bool,
 }
 
-impl<'a> NameReader<'a> {
-    pub(crate) fn next(&mut self, reader: &mut Reader<'a>) -> Result<Option<&'a str>, DecodeError> {
+impl<'a> EntryNameReader<'a> {
+    pub(crate) fn read_next_name(&mut self, reader: &mut Reader<'a>) -> Result<Option<&'a str>, DecodeError> {
         if self.is_finished {
             return Ok(None);
         }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::origins::OriginTable;
 use super::write::Writer;
-use super::{IDLE_TIMEOUT_ATTRIBUTE, Section, header};
+use super::{IDLE_TIMEOUT_ATTRIBUTE, RecordSection, header};
 use crate::session::counter::Share;
 use crate::session::{
     AuthBlock, Body, Counter, Dot, Members, Presence, Register, Replays, Rotation, Session, SessionState,
@@ -14,15 +14,15 @@ use crate::session::{
 /// Writes a record's content item by item, for a whole session or for only its changed entries.
 pub(super) struct Encoder {
     pub(super) writer: Writer,
-    pub(super) origins: OriginTable,
-    pub(super) created_ms: u64,
+    pub(super) origin_table: OriginTable,
+    pub(super) session_created_ms: u64,
 }
 
 pub(super) fn encode_session(session: &Session) -> Bytes {
-    let origins = OriginTable::from_session(session);
+    let origin_table = OriginTable::from_session(session);
     let mut writer = Writer::new(256);
-    header::write_header(&mut writer, &header::RecordHeader::from_session(session), &origins);
-    let mut encoder = Encoder { writer, origins, created_ms: session.birth.created.wall_ms() };
+    header::write_header(&mut writer, &header::RecordHeader::from_session(session), &origin_table);
+    let mut encoder = Encoder { writer, origin_table, session_created_ms: session.birth.created.wall_ms() };
     match &session.root {
         SessionState::Live(body) => encoder.write_body(body),
         SessionState::Revoked(revocation) => {
@@ -38,17 +38,18 @@ impl Encoder {
     fn write_body(&mut self, body: &Body) {
         let attributes: Vec<_> =
             body.attributes.iter().filter(|(_, register)| !register.is_empty()).collect();
-        let sections = Section::LastSeen.bit_if_present(body.last_seen_ms != 0)
-            | Section::Lapse.bit_if_present(body.lapsed.is_some())
-            | Section::Rotations.bit_if_present(!body.ids.is_empty())
-            | Section::Replays.bit_if_present(!body.replays.is_empty())
-            | Section::Auth.bit_if_present(!body.auth.is_empty())
-            | Section::Attributes.bit_if_present(!attributes.is_empty() || !body.idle_timeout_ms.is_empty())
-            | Section::Counters.bit_if_present(!body.counters.is_empty())
-            | Section::Sets.bit_if_present(!body.sets.is_empty());
+        let sections = RecordSection::LastSeen.bit_if_present(body.last_seen_ms != 0)
+            | RecordSection::Lapse.bit_if_present(body.lapsed.is_some())
+            | RecordSection::Rotations.bit_if_present(!body.ids.is_empty())
+            | RecordSection::Replays.bit_if_present(!body.replays.is_empty())
+            | RecordSection::Auth.bit_if_present(!body.auth.is_empty())
+            | RecordSection::Attributes
+                .bit_if_present(!attributes.is_empty() || !body.idle_timeout_ms.is_empty())
+            | RecordSection::Counters.bit_if_present(!body.counters.is_empty())
+            | RecordSection::Sets.bit_if_present(!body.sets.is_empty());
         self.writer.write_byte(sections);
         if body.last_seen_ms != 0 {
-            self.writer.write_varint(body.last_seen_ms.wrapping_sub(self.created_ms));
+            self.writer.write_varint(body.last_seen_ms.wrapping_sub(self.session_created_ms));
         }
         if let Some(lapsed) = body.lapsed {
             self.write_stamp(lapsed);
@@ -65,7 +66,7 @@ impl Encoder {
             encoder.write_register(register, Self::write_value)
         });
         self.write_named_entries(body.counters.iter(), Self::write_counter);
-        self.write_named_entries(body.sets.iter(), Self::write_members);
+        self.write_named_entries(body.sets.iter(), Self::write_set_members);
     }
 
     fn write_named_entries<'b, T: 'b>(
@@ -104,24 +105,24 @@ impl Encoder {
     ) {
         let has_seen = seen.len() > 0;
         self.writer.write_varint(
-            self.origins.index_of(dot.origin) << 2 | u64::from(has_seen) << 1 | u64::from(has_more),
+            self.origin_table.index_of(dot.origin) << 2 | u64::from(has_seen) << 1 | u64::from(has_more),
         );
         self.writer.write_varint(dot.seq);
         if has_seen {
             self.write_version_vector(seen);
         }
-        self.writer.write_hlc(hlc, self.created_ms);
+        self.writer.write_hlc(hlc, self.session_created_ms);
     }
 
     fn write_stamp(&mut self, stamp: Stamp) {
-        self.writer.write_hlc(stamp.hlc, self.created_ms);
-        self.writer.write_varint(self.origins.index_of(stamp.origin));
+        self.writer.write_hlc(stamp.hlc, self.session_created_ms);
+        self.writer.write_varint(self.origin_table.index_of(stamp.origin));
     }
 
     fn write_version_vector(&mut self, dots: impl ExactSizeIterator<Item = Dot>) {
         self.writer.write_varint(dots.len() as u64);
         for Dot { origin, seq } in dots {
-            self.writer.write_varint(self.origins.index_of(origin));
+            self.writer.write_varint(self.origin_table.index_of(origin));
             self.writer.write_varint(seq);
         }
     }
@@ -168,11 +169,11 @@ impl Encoder {
         if replays.is_empty() {
             return;
         }
-        self.writer.write_varint(replays.marks().len() as u64);
-        for mark in replays.marks() {
-            self.writer.write_varint(self.origins.index_of(mark.dot.origin));
+        self.writer.write_varint(replays.attempts().len() as u64);
+        for mark in replays.attempts() {
+            self.writer.write_varint(self.origin_table.index_of(mark.dot.origin));
             self.writer.write_varint(mark.dot.seq);
-            self.writer.write_hlc(mark.hlc, self.created_ms);
+            self.writer.write_hlc(mark.hlc, self.session_created_ms);
         }
     }
 
@@ -182,7 +183,7 @@ impl Encoder {
         self.writer.write_varint(u64::from(auth.level) + 1);
         self.writer.write_prefixed_bytes(auth.principal.as_bytes());
         // The authentication can precede the session's creation, so the offset is signed.
-        self.writer.write_varint(zigzag_encode(auth.auth_time_ms.wrapping_sub(self.created_ms)));
+        self.writer.write_varint(zigzag_encode(auth.auth_time_ms.wrapping_sub(self.session_created_ms)));
         for list in [&auth.methods, &auth.roles] {
             self.writer.write_varint(list.len() as u64);
             list.iter().for_each(|text| self.writer.write_prefixed_bytes(text.as_bytes()));
@@ -195,28 +196,28 @@ impl Encoder {
         self.writer.write_varint(counter.shares().len() as u64);
         for Share { origin, added, subtracted } in counter.shares() {
             let flags = u64::from(added > 0) << 1 | u64::from(subtracted > 0);
-            self.writer.write_varint(self.origins.index_of(origin) << 2 | flags);
+            self.writer.write_varint(self.origin_table.index_of(origin) << 2 | flags);
             for amount in [added, subtracted].into_iter().filter(|&amount| amount > 0) {
                 self.writer.write_varint(amount);
             }
         }
     }
 
-    pub(super) fn write_members(&mut self, members: &Members) {
+    pub(super) fn write_set_members(&mut self, members: &Members) {
         self.writer.write_varint(members.len() as u64);
         for (member, presence) in members {
             self.writer.write_prefixed_bytes(member);
-            self.write_presence(presence);
+            self.write_member_presence(presence);
         }
     }
 
-    pub(super) fn write_presence(&mut self, presence: &Presence) {
+    pub(super) fn write_member_presence(&mut self, presence: &Presence) {
         let (additions, active) = presence.addition_vectors();
         self.writer.write_varint(additions.dots.len() as u64);
         for (&origin, &seq) in &additions.dots {
             // Only the latest addition from each origin can still be active, so one bit per origin is enough.
             let present = u64::from(active.get(&origin) == seq);
-            self.writer.write_varint(self.origins.index_of(origin) << 1 | present);
+            self.writer.write_varint(self.origin_table.index_of(origin) << 1 | present);
             self.writer.write_varint(seq);
         }
     }

@@ -20,13 +20,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::decode::{Decoder, NameReader};
+use super::decode::{Decoder, EntryNameReader};
 use super::encode::Encoder;
 use super::members::MemberOffsets;
 use super::origins::{OriginTable, for_each_origin};
 use super::read::Reader;
 use super::write::Writer;
-use super::{DecodeError, DecodeLimits, Section, header};
+use super::{DecodeError, DecodeLimits, RecordSection, header};
 use crate::session::{
     Body, CreationMetadata, Members, Name, Origin, Register, Session, SessionState, SessionView, Value,
 };
@@ -43,28 +43,28 @@ pub struct EntrySelection<'n> {
     pub sets: Vec<&'n str>,
     /// The set members to decode, in sorted order, or `None` for all members. It may be `Some` only if `sets`
     /// names exactly one set.
-    pub members: Option<Vec<&'n [u8]>>,
+    pub set_members: Option<Vec<&'n [u8]>>,
 }
 
 impl<'n> EntrySelection<'n> {
     /// Selects the attributes, counters and sets that a replicated change modifies. Returns `None` if it also
     /// modifies data that requires decoding the whole session, such as the login.
     pub fn from_fragment(fragment: &'n Session) -> Option<Self> {
-        let Body { attributes, counters, sets, .. } = entries_only_body(fragment)?;
+        let Body { attributes, counters, sets, .. } = body_if_only_entries_changed(fragment)?;
         let only_set = sets.values().next().filter(|_| sets.len() == 1);
-        let members = only_set.map(|members| members.keys().map(|member| &**member).collect());
+        let set_members = only_set.map(|set_members| set_members.keys().map(|member| &**member).collect());
         Some(Self {
             attributes: entry_names(attributes),
             counters: entry_names(counters),
             sets: entry_names(sets),
-            members,
+            set_members,
         })
     }
 }
 
 /// Returns the body of a replicated change if it modifies only attributes, counters, sets and the time of the
 /// last use.
-pub(super) fn entries_only_body(fragment: &Session) -> Option<&Body> {
+pub(super) fn body_if_only_entries_changed(fragment: &Session) -> Option<&Body> {
     let body = fragment.body().filter(|_| !fragment.complete)?;
     // The pattern lists every field, so that a new field of `Body` causes a compile error here.
     let Body {
@@ -104,54 +104,54 @@ pub struct SkippedCounts {
     pub set_members: usize,
     /// The number of members that were skipped in a partially decoded set. If there is such a set, no other
     /// set was decoded.
-    pub members_of_partial_set: usize,
+    pub partially_decoded_set_members: usize,
 }
 
 /// The record from which an excerpt (a partially decoded session) was read, with the byte offsets needed to
 /// write the changed entries back.
 pub struct ExcerptSource<'n> {
     record: Bytes,
-    birth: CreationMetadata,
-    origins: OriginTable,
+    creation_metadata: CreationMetadata,
+    origin_table: OriginTable,
     /// The byte offset of the content, which follows the header.
     content_offset: usize,
-    sections: u8,
+    section_mask: u8,
     /// The byte offset of the section that stores the session ID's rotations. The sections for replayed IDs
     /// and the login follow it.
     rotations_offset: usize,
     idle_timeout_ms: Register<u64>,
-    attributes: SectionOffsets<'n>,
-    counters: SectionOffsets<'n>,
-    sets: SectionOffsets<'n>,
+    attribute_offsets: SectionOffsets<'n>,
+    counter_offsets: SectionOffsets<'n>,
+    set_offsets: SectionOffsets<'n>,
     /// The byte offsets of the selected set members, if only some members of a set were decoded.
-    members: Option<MemberOffsets<'n>>,
+    member_offsets: Option<MemberOffsets<'n>>,
     /// Counts of the record's attributes, counters and sets that were not decoded.
-    pub skipped: SkippedCounts,
+    pub skipped_counts: SkippedCounts,
 }
 
 /// The byte offsets of a record's attribute, counter or set section, and of the selected entries in it.
 struct SectionOffsets<'n> {
-    start: usize,
-    end: usize,
+    start_offset: usize,
+    end_offset: usize,
     /// The byte offset of the section's last entry, or `None` if the section is empty.
     last_entry_offset: Option<usize>,
     /// The byte ranges of the selected entries, sorted by name.
-    selected: Vec<EntrySpan<'n>>,
+    selected_entries: Vec<EntrySpan<'n>>,
 }
 
 /// The byte range of one attribute, counter or set in a record. If the record lacks that entry, the range is
 /// empty and marks where it would be inserted.
 struct EntrySpan<'n> {
     name: &'n str,
-    start: usize,
-    end: usize,
+    start_offset: usize,
+    end_offset: usize,
 }
 
 /// Decodes only the selected entries of a record, so that a new write by `origin` can change them.
 ///
 /// Returns `None` if the whole session must be decoded instead, because the session has ended or the record
 /// does not refer to `origin` yet.
-pub fn decode_for_write<'n>(
+pub fn decode_excerpt_for_write<'n>(
     record: &Bytes,
     selection: &EntrySelection<'n>,
     origin: Origin,
@@ -162,7 +162,7 @@ pub fn decode_for_write<'n>(
 
 /// Decodes only the entries of a record that the replicated change `fragment` modifies, so that it can be
 /// merged. Returns `None` if the merge needs the whole session.
-pub fn decode_for_merge<'n>(
+pub fn decode_excerpt_for_merge<'n>(
     record: &Bytes,
     fragment: &'n Session,
     limits: &DecodeLimits,
@@ -206,15 +206,19 @@ pub(crate) fn decode_filtered_sets(
     if view.has_ended() {
         return Ok(sets);
     }
-    let SessionView { mut decoder, sections, .. } = view;
-    if Section::Auth.is_in(sections) {
+    let SessionView { mut decoder, section_mask, .. } = view;
+    if RecordSection::Auth.is_in_mask(section_mask) {
         decoder.skip_auth()?;
     }
-    decoder.for_each_entry(Section::Attributes.is_in(sections), |decoder, _| decoder.skip_attribute())?;
-    decoder.for_each_entry(Section::Counters.is_in(sections), |decoder, _| decoder.for_each_share(|_| {}))?;
-    let mut names = NameReader::default();
-    while Section::Sets.is_in(sections)
-        && let Some(name) = names.next(&mut decoder.reader)?
+    decoder.for_each_entry(RecordSection::Attributes.is_in_mask(section_mask), |decoder, _| {
+        decoder.skip_attribute()
+    })?;
+    decoder.for_each_entry(RecordSection::Counters.is_in_mask(section_mask), |decoder, _| {
+        decoder.for_each_counter_share(|_| {})
+    })?;
+    let mut names = EntryNameReader::default();
+    while RecordSection::Sets.is_in_mask(section_mask)
+        && let Some(name) = names.read_next_name(&mut decoder.reader)?
     {
         let (members, ..) =
             decoder.read_filtered_members(|member, _| is_wanted(name, member), |_| {}, record)?;
@@ -229,82 +233,84 @@ fn decode_excerpt<'n>(
     has_origins: impl FnOnce(&OriginTable) -> bool,
     limits: &DecodeLimits,
 ) -> Result<Option<(Session, ExcerptSource<'n>)>, DecodeError> {
-    limits.check_len(record)?;
+    limits.check_record_size(record)?;
     let mut reader = Reader::new(record, limits.items_max);
-    let (head, origins) = header::read_header(&mut reader)?;
-    if head.revoked || !has_origins(&origins) {
+    let (record_header, origin_table) = header::read_header(&mut reader)?;
+    if record_header.is_revoked || !has_origins(&origin_table) {
         return Ok(None);
     }
     let content_offset = reader.position();
-    let mut decoder = Decoder { reader, origins, created_ms: head.created.wall_ms() };
-    let sections = Section::read_mask(&mut decoder.reader)?;
-    if Section::Lapse.is_in(sections) {
+    let mut decoder =
+        Decoder { reader, origin_table, session_created_ms: record_header.creation_stamp.wall_ms() };
+    let section_mask = RecordSection::read_mask(&mut decoder.reader)?;
+    if RecordSection::Lapse.is_in_mask(section_mask) {
         return Ok(None);
     }
-    let mut body = Body { last_seen_ms: decoder.read_last_seen_ms(sections)?, ..Body::default() };
+    let mut body = Body { last_seen_ms: decoder.read_last_seen_ms(section_mask)?, ..Body::default() };
     let rotations_offset = decoder.reader.position();
-    body.ids = decoder.read_rotations(sections)?;
-    body.replays = decoder.read_replays(sections)?;
-    if Section::Auth.is_in(sections) {
+    body.ids = decoder.read_rotations(section_mask)?;
+    body.replays = decoder.read_replays(section_mask)?;
+    if RecordSection::Auth.is_in_mask(section_mask) {
         decoder.skip_auth()?;
     }
     // The login was already skipped, so mask out its section bit to keep the lookahead from skipping it
     // again.
-    body.idle_timeout_ms = decoder.peek_idle_timeout_ms(sections & Section::Attributes as u8)?;
-    let mut skipped = SkippedCounts::default();
-    let attributes = decoder.read_selected_entries(
-        Section::Attributes.is_in(sections),
+    body.idle_timeout_ms = decoder.peek_idle_timeout_ms(section_mask & RecordSection::Attributes as u8)?;
+    let mut skipped_counts = SkippedCounts::default();
+    let attribute_offsets = decoder.read_selected_entries(
+        RecordSection::Attributes.is_in_mask(section_mask),
         &selection.attributes,
         (&mut body.attributes, |decoder| decoder.read_register(Decoder::read_value)),
         |decoder, name| {
             // The attribute with the empty name stores the idle timeout, and does not count toward the limit.
-            skipped.attributes += usize::from(!name.is_empty());
+            skipped_counts.attributes += usize::from(!name.is_empty());
             decoder.skip_attribute()
         },
     )?;
-    let counters = decoder.read_selected_entries(
-        Section::Counters.is_in(sections),
+    let counter_offsets = decoder.read_selected_entries(
+        RecordSection::Counters.is_in_mask(section_mask),
         &selection.counters,
         (&mut body.counters, Decoder::read_counter),
         |decoder, _| {
-            skipped.counters += 1;
-            decoder.for_each_share(|_| {})
+            skipped_counts.counters += 1;
+            decoder.for_each_counter_share(|_| {})
         },
     )?;
-    let mut members = None;
+    let mut member_offsets = None;
     let read_set = |decoder: &mut Decoder<'_>| {
-        let Some(wanted) = &selection.members else { return decoder.read_members() };
-        let (decoded, places) = decoder.read_selected_members(wanted, record)?;
-        members = Some(places);
+        let Some(wanted) = &selection.set_members else { return decoder.read_set_members() };
+        let (decoded, offsets) = decoder.read_selected_members(wanted, record)?;
+        member_offsets = Some(offsets);
         Ok(decoded)
     };
-    let sets = decoder.read_selected_entries(
-        Section::Sets.is_in(sections),
+    let set_offsets = decoder.read_selected_entries(
+        RecordSection::Sets.is_in_mask(section_mask),
         &selection.sets,
         (&mut body.sets, read_set),
         |decoder, _| {
-            skipped.sets += 1;
-            skipped.set_members = skipped.set_members.max(decoder.skip_members()?);
+            skipped_counts.sets += 1;
+            skipped_counts.set_members = skipped_counts.set_members.max(decoder.skip_set_members()?);
             Ok(())
         },
     )?;
-    skipped.members_of_partial_set = members.as_ref().map_or(0, |places| places.skipped_count);
-    let birth = head.to_creation_metadata();
+    skipped_counts.partially_decoded_set_members =
+        member_offsets.as_ref().map_or(0, |offsets| offsets.skipped_member_count);
+    let birth = record_header.to_creation_metadata();
     let source = ExcerptSource {
         record: record.clone(),
-        birth: birth.clone(),
-        origins: decoder.origins,
+        creation_metadata: birth.clone(),
+        origin_table: decoder.origin_table,
         content_offset,
-        sections,
+        section_mask,
         rotations_offset,
         idle_timeout_ms: body.idle_timeout_ms.clone(),
-        attributes,
-        counters,
-        sets,
-        members,
-        skipped,
+        attribute_offsets,
+        counter_offsets,
+        set_offsets,
+        member_offsets,
+        skipped_counts,
     };
-    Ok(Some((Session { birth, complete: head.complete, root: SessionState::Live(body) }, source)))
+    Ok(Some((Session { birth, complete: record_header.is_complete, root: SessionState::Live(body) }, source)))
 }
 
 impl<'a> Decoder<'a> {
@@ -317,31 +323,35 @@ impl<'a> Decoder<'a> {
         (decoded, mut read): (&mut BTreeMap<Name, T>, impl FnMut(&mut Self) -> Result<T, DecodeError>),
         mut skip: impl FnMut(&mut Self, &'a str) -> Result<(), DecodeError>,
     ) -> Result<SectionOffsets<'n>, DecodeError> {
-        let start = self.reader.position();
-        let mut selected = Vec::with_capacity(wanted.len());
+        let start_offset = self.reader.position();
+        let mut selected_entries = Vec::with_capacity(wanted.len());
         let mut wanted = wanted.iter().copied().peekable();
-        let mut names = NameReader::default();
+        let mut names = EntryNameReader::default();
         let mut last_entry_offset = None;
-        let mut end = start;
-        while is_present && let Some(name) = names.next(&mut self.reader)? {
-            let start = end;
-            last_entry_offset = Some(start);
+        let mut end_offset = start_offset;
+        while is_present && let Some(name) = names.read_next_name(&mut self.reader)? {
+            let start_offset = end_offset;
+            last_entry_offset = Some(start_offset);
             // Both lists are sorted, so a wanted name that sorts before this entry is absent, and would be
             // inserted here.
             while let Some(name) = wanted.next_if(|wanted| *wanted < name) {
-                selected.push(EntrySpan { name, start, end: start });
+                selected_entries.push(EntrySpan { name, start_offset, end_offset: start_offset });
             }
             match wanted.next_if(|wanted| *wanted == name) {
                 Some(name) => {
                     decoded.insert(Arc::from(name), read(self)?);
-                    selected.push(EntrySpan { name, start, end: self.reader.position() });
+                    selected_entries.push(EntrySpan {
+                        name,
+                        start_offset,
+                        end_offset: self.reader.position(),
+                    });
                 }
                 None => skip(self, name)?,
             }
-            end = self.reader.position();
+            end_offset = self.reader.position();
         }
-        selected.extend(wanted.map(|name| EntrySpan { name, start: end, end }));
-        Ok(SectionOffsets { start, end, last_entry_offset, selected })
+        selected_entries.extend(wanted.map(|name| EntrySpan { name, start_offset: end_offset, end_offset }));
+        Ok(SectionOffsets { start_offset, end_offset, last_entry_offset, selected_entries })
     }
 }
 
@@ -353,15 +363,16 @@ impl ExcerptSource<'_> {
     /// then change the whole session instead.
     pub fn splice_excerpt(self, changed: &Session) -> Option<Bytes> {
         let is_changed = |body: &Body| body.lapsed.is_some() || body.idle_timeout_ms != self.idle_timeout_ms;
-        let body = changed.body().filter(|body| changed.birth == self.birth && !is_changed(body))?;
-        let created_ms = self.birth.created.wall_ms();
-        let sections = self.sections
-            | Section::LastSeen.bit_if_present(body.last_seen_ms != 0)
-            | Section::Attributes.bit_if_present(!body.attributes.is_empty())
-            | Section::Counters.bit_if_present(!body.counters.is_empty())
-            | Section::Sets.bit_if_present(!body.sets.is_empty());
+        let body =
+            changed.body().filter(|body| changed.birth == self.creation_metadata && !is_changed(body))?;
+        let session_created_ms = self.creation_metadata.created.wall_ms();
+        let sections = self.section_mask
+            | RecordSection::LastSeen.bit_if_present(body.last_seen_ms != 0)
+            | RecordSection::Attributes.bit_if_present(!body.attributes.is_empty())
+            | RecordSection::Counters.bit_if_present(!body.counters.is_empty())
+            | RecordSection::Sets.bit_if_present(!body.sets.is_empty());
         let mut writer = Writer::new(
-            self.record.len() - self.attributes.selected_bytes() + estimate_attribute_bytes(body),
+            self.record.len() - self.attribute_offsets.selected_size_bytes() + estimate_attribute_bytes(body),
         );
         writer.write_raw(&self.record[..self.content_offset]);
         writer.write_byte(sections);
@@ -371,20 +382,25 @@ impl ExcerptSource<'_> {
             self.rotations_offset
         };
         if body.last_seen_ms != 0 && !crate::injected_bug!(ExcerptKeepsTheLastUse) {
-            writer.write_varint(body.last_seen_ms.wrapping_sub(created_ms));
+            writer.write_varint(body.last_seen_ms.wrapping_sub(session_created_ms));
         }
-        writer.write_raw(&self.record[ids_at..self.attributes.start]);
-        let mut encoder = Encoder { writer, origins: self.origins, created_ms };
+        writer.write_raw(&self.record[ids_at..self.attribute_offsets.start_offset]);
+        let mut encoder = Encoder { writer, origin_table: self.origin_table, session_created_ms };
         let value = |encoder: &mut Encoder, register: &Register<Value>| {
             encoder.write_register(register, Encoder::write_value)
         };
-        self.attributes.write_with_changes(&self.record, &mut encoder, &body.attributes, value);
-        self.counters.write_with_changes(&self.record, &mut encoder, &body.counters, Encoder::write_counter);
-        self.sets.write_with_changes(&self.record, &mut encoder, &body.sets, |encoder, members| match &self
-            .members
-        {
-            Some(places) => places.write_with_changes(&self.record, encoder, members),
-            None => encoder.write_members(members),
+        self.attribute_offsets.write_with_changes(&self.record, &mut encoder, &body.attributes, value);
+        self.counter_offsets.write_with_changes(
+            &self.record,
+            &mut encoder,
+            &body.counters,
+            Encoder::write_counter,
+        );
+        self.set_offsets.write_with_changes(&self.record, &mut encoder, &body.sets, |encoder, members| {
+            match &self.member_offsets {
+                Some(offsets) => offsets.write_with_changes(&self.record, encoder, members),
+                None => encoder.write_set_members(members),
+            }
         });
         Some(encoder.writer.finish())
     }
@@ -401,8 +417,8 @@ fn estimate_attribute_bytes(body: &Body) -> usize {
 
 impl SectionOffsets<'_> {
     /// Returns the total size of the selected entries in the original record, in bytes.
-    fn selected_bytes(&self) -> usize {
-        self.selected.iter().map(|place| place.end - place.start).sum()
+    fn selected_size_bytes(&self) -> usize {
+        self.selected_entries.iter().map(|span| span.end_offset - span.start_offset).sum()
     }
 
     /// Writes the whole section, encoding the `changed` entries and copying all others from `record`.
@@ -414,12 +430,12 @@ impl SectionOffsets<'_> {
         write: impl Fn(&mut Encoder, &T),
     ) {
         let mut changed = changed.iter().peekable();
-        let mut copied_until = self.start;
-        for place in &self.selected {
-            let Some((name, entry)) = changed.next_if(|(name, _)| ***name == *place.name) else { continue };
+        let mut copied_until = self.start_offset;
+        for span in &self.selected_entries {
+            let Some((name, entry)) = changed.next_if(|(name, _)| ***name == *span.name) else { continue };
             let output_offset = encoder.writer.buffer.len();
-            encoder.writer.write_raw(&record[copied_until..place.start]);
-            if place.start == self.end
+            encoder.writer.write_raw(&record[copied_until..span.start_offset]);
+            if span.start_offset == self.end_offset
                 && let Some(last) =
                     self.last_entry_offset.and_then(|last_at| last_at.checked_sub(copied_until))
             {
@@ -427,12 +443,12 @@ impl SectionOffsets<'_> {
                 // of that entry's name length, which says that another entry follows.
                 encoder.writer.buffer[output_offset + last] |= 1;
             }
-            copied_until = place.end;
-            let is_last = place.end == self.end && changed.peek().is_none();
+            copied_until = span.end_offset;
+            let is_last = span.end_offset == self.end_offset && changed.peek().is_none();
             encoder.writer.write_name(name, !is_last);
             write(encoder, entry);
         }
-        encoder.writer.write_raw(&record[copied_until..self.end]);
+        encoder.writer.write_raw(&record[copied_until..self.end_offset]);
     }
 }
 

@@ -12,46 +12,63 @@ const TIME_UNITS_MS: [u64; 3] = [1, 1_000, 60_000];
 
 pub(super) const REVOKED_FLAG: u8 = 1;
 const COMPLETE_FLAG: u8 = 2;
-const UNIT_SHIFT: u8 = 2;
+const TIME_UNIT_SHIFT: u8 = 2;
 const VERSION_SHIFT: u8 = 4;
 
 /// The decoded header of a record. It borrows the namespace instead of copying it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordHeader<'a> {
-    pub(crate) revoked: bool,
-    pub(crate) complete: bool,
+    pub(crate) is_revoked: bool,
+    pub(crate) is_complete: bool,
     pub(crate) namespace: &'a str,
-    pub(crate) created: Stamp,
+    pub(crate) creation_stamp: Stamp,
     pub(crate) absolute_deadline_ms: u64,
     pub(crate) idle_timeout_ms: u64,
     pub(crate) generation: Generation,
-    pub(crate) tag: u8,
+    pub(crate) logout_rule_tag: u8,
 }
 
 impl<'a> RecordHeader<'a> {
     pub(super) fn from_session(session: &'a Session) -> Self {
         let CreationMetadata {
             ref namespace,
-            created,
+            created: creation_stamp,
             absolute_deadline_ms,
             idle_timeout_ms,
             generation,
-            tag,
+            logout_rule_tag,
         } = session.birth;
-        let revoked = session.body().is_none();
-        let complete = session.complete;
-        Self { revoked, complete, namespace, created, absolute_deadline_ms, idle_timeout_ms, generation, tag }
+        let is_revoked = session.body().is_none();
+        let is_complete = session.complete;
+        Self {
+            is_revoked,
+            is_complete,
+            namespace,
+            creation_stamp,
+            absolute_deadline_ms,
+            idle_timeout_ms,
+            generation,
+            logout_rule_tag,
+        }
     }
 
     pub(crate) fn to_creation_metadata(&self) -> CreationMetadata {
-        let Self { namespace, created, absolute_deadline_ms, idle_timeout_ms, generation, tag, .. } = *self;
-        CreationMetadata {
-            namespace: namespace.into(),
-            created,
+        let Self {
+            namespace,
+            creation_stamp,
             absolute_deadline_ms,
             idle_timeout_ms,
             generation,
-            tag,
+            logout_rule_tag,
+            ..
+        } = *self;
+        CreationMetadata {
+            namespace: namespace.into(),
+            created: creation_stamp,
+            absolute_deadline_ms,
+            idle_timeout_ms,
+            generation,
+            logout_rule_tag,
         }
     }
 }
@@ -62,12 +79,12 @@ pub fn is_revocation(record: &[u8]) -> bool {
 }
 
 pub(super) fn write_header(out: &mut Writer, header: &RecordHeader<'_>, origins: &OriginTable) {
-    let RecordHeader { revoked, complete, .. } = *header;
-    let lifetime_ms = header.absolute_deadline_ms.wrapping_sub(header.created.wall_ms());
-    let unit = longest_exact_unit(lifetime_ms, header.idle_timeout_ms);
+    let RecordHeader { is_revoked, is_complete, .. } = *header;
+    let lifetime_ms = header.absolute_deadline_ms.wrapping_sub(header.creation_stamp.wall_ms());
+    let unit = longest_exact_time_unit_index(lifetime_ms, header.idle_timeout_ms);
     let unit_ms = TIME_UNITS_MS[usize::from(unit)];
     // A tombstone is always a complete state.
-    let complete = revoked || complete;
+    let is_complete = is_revoked || is_complete;
     // Use the older version whenever possible, so that every release can read the record.
     let version = if header.generation == Generation::NONE {
         VERSION_WITHOUT_GENERATION
@@ -75,19 +92,24 @@ pub(super) fn write_header(out: &mut Writer, header: &RecordHeader<'_>, origins:
         VERSION_WITH_GENERATION
     };
     out.write_byte(
-        version << VERSION_SHIFT | unit << UNIT_SHIFT | u8::from(complete) << 1 | u8::from(revoked),
+        version << VERSION_SHIFT
+            | unit << TIME_UNIT_SHIFT
+            | u8::from(is_complete) << 1
+            | u8::from(is_revoked),
     );
     if version == VERSION_WITH_GENERATION {
-        let horizon = header.generation.horizon_number();
+        let horizon = header.generation.epoch_in_horizon_intervals();
         out.write_varint(horizon.map_or(0, |number| number + 1));
         if horizon.is_none() {
-            out.write_varint(header.generation.epoch);
+            out.write_varint(header.generation.epoch_hlc);
         }
-        out.write_varint(u64::from(header.generation.renewal) << 2 | u64::from(header.tag & 3));
+        out.write_varint(
+            u64::from(header.generation.renewal_count) << 2 | u64::from(header.logout_rule_tag & 3),
+        );
     }
     out.write_prefixed_bytes(header.namespace.as_bytes());
-    origins.write(out);
-    out.write_hlc(header.created.hlc, CREATION_BASE_MS);
+    origins.write_to(out);
+    out.write_hlc(header.creation_stamp.hlc, CREATION_BASE_MS);
     out.write_varint(lifetime_ms / unit_ms);
     out.write_varint(header.idle_timeout_ms / unit_ms);
 }
@@ -96,32 +118,32 @@ pub(super) fn write_header(out: &mut Writer, header: &RecordHeader<'_>, origins:
 #[inline(always)]
 pub fn read_header<'a>(reader: &mut Reader<'a>) -> Result<(RecordHeader<'a>, OriginTable), DecodeError> {
     let flags = reader.read_byte()?;
-    let (generation, tag) = read_generation(reader, flags)?;
-    let revoked = flags & REVOKED_FLAG != 0;
-    let complete = flags & COMPLETE_FLAG != 0;
-    if revoked && !complete {
+    let (generation, logout_rule_tag) = read_generation(reader, flags)?;
+    let is_revoked = flags & REVOKED_FLAG != 0;
+    let is_complete = flags & COMPLETE_FLAG != 0;
+    if is_revoked && !is_complete {
         return Err(DecodeError::Malformed("revocation is marked incomplete"));
     }
     let namespace = reader.read_prefixed_str()?;
-    let origins = OriginTable::read(reader)?;
-    let created = Stamp { hlc: reader.read_hlc(CREATION_BASE_MS)?, origin: origins.creator() };
-    let unit = flags >> UNIT_SHIFT & 3;
+    let origins = OriginTable::read_from(reader)?;
+    let creation_stamp = Stamp { hlc: reader.read_hlc(CREATION_BASE_MS)?, origin: origins.creator() };
+    let unit = flags >> TIME_UNIT_SHIFT & 3;
     let lifetime_ms = read_duration_ms(reader, unit)?;
     let idle_timeout_ms = read_duration_ms(reader, unit)?;
-    if unit != longest_exact_unit(lifetime_ms, idle_timeout_ms) {
+    if unit != longest_exact_time_unit_index(lifetime_ms, idle_timeout_ms) {
         return Err(DecodeError::Malformed("non-canonical time unit"));
     }
-    let absolute_deadline_ms = created.wall_ms().wrapping_add(lifetime_ms);
+    let absolute_deadline_ms = creation_stamp.wall_ms().wrapping_add(lifetime_ms);
     Ok((
         RecordHeader {
-            revoked,
-            complete,
+            is_revoked,
+            is_complete,
             namespace,
-            created,
+            creation_stamp,
             absolute_deadline_ms,
             idle_timeout_ms,
             generation,
-            tag,
+            logout_rule_tag,
         },
         origins,
     ))
@@ -131,23 +153,28 @@ pub fn read_header<'a>(reader: &mut Reader<'a>) -> Result<(RecordHeader<'a>, Ori
 /// `Generation::NONE` and 0 for version 1, which has neither.
 #[inline(always)]
 pub(super) fn read_generation(reader: &mut Reader<'_>, flags: u8) -> Result<(Generation, u8), DecodeError> {
-    const MALFORMED: DecodeError = DecodeError::Malformed("non-canonical generation");
+    const NON_CANONICAL_GENERATION_ERROR: DecodeError = DecodeError::Malformed("non-canonical generation");
     match flags >> VERSION_SHIFT {
         VERSION_WITHOUT_GENERATION => return Ok((Generation::NONE, 0)),
         VERSION_WITH_GENERATION => {}
         found => return Err(DecodeError::Version { found, expected: VERSION_WITH_GENERATION }),
     }
     let horizon = reader.read_varint()?.checked_sub(1);
-    let epoch = match horizon {
-        Some(number) => Generation::epoch_from_horizon_number(number).ok_or(MALFORMED)?,
+    let epoch_hlc = match horizon {
+        Some(number) => {
+            Generation::epoch_from_horizon_intervals(number).ok_or(NON_CANONICAL_GENERATION_ERROR)?
+        }
         None => reader.read_varint()?,
     };
     let packed = reader.read_varint()?;
-    let generation = Generation { epoch, renewal: u32::try_from(packed >> 2).map_err(|_| MALFORMED)? };
+    let generation = Generation {
+        epoch_hlc,
+        renewal_count: u32::try_from(packed >> 2).map_err(|_| NON_CANONICAL_GENERATION_ERROR)?,
+    };
     // Reject generations that have a shorter encoding: `NONE` uses version 1, and a horizon is stored as its
     // number.
-    if generation == Generation::NONE || generation.horizon_number() != horizon {
-        return Err(MALFORMED);
+    if generation == Generation::NONE || generation.epoch_in_horizon_intervals() != horizon {
+        return Err(NON_CANONICAL_GENERATION_ERROR);
     }
     Ok((generation, packed as u8 & 3))
 }
@@ -159,7 +186,7 @@ fn read_duration_ms(reader: &mut Reader<'_>, unit: u8) -> Result<u64, DecodeErro
 }
 
 /// Returns the index in `TIME_UNITS_MS` of the longest unit that divides both durations.
-fn longest_exact_unit(lifetime_ms: u64, idle_timeout_ms: u64) -> u8 {
+fn longest_exact_time_unit_index(lifetime_ms: u64, idle_timeout_ms: u64) -> u8 {
     let fits = |unit_ms: u64| lifetime_ms.is_multiple_of(unit_ms) && idle_timeout_ms.is_multiple_of(unit_ms);
     if fits(60_000) {
         2

@@ -12,12 +12,12 @@ use crate::session::{Members, Presence};
 
 /// The byte offsets of a set's members within a record.
 pub(super) struct MemberOffsets<'n> {
-    set_range: Range<usize>,
+    members_byte_range: Range<usize>,
     /// The number of the set's members that were not decoded.
-    pub(super) skipped_count: usize,
+    pub(super) skipped_member_count: usize,
     /// The requested members with their byte ranges, in sorted order. If the set lacks a member, its range is
     /// empty and marks where it would be inserted.
-    selected: Vec<(&'n [u8], Range<usize>)>,
+    selected_members: Vec<(&'n [u8], Range<usize>)>,
 }
 
 impl<'a> Decoder<'a> {
@@ -40,11 +40,11 @@ impl<'a> Decoder<'a> {
             let start = self.reader.position();
             let member = self.reader.read_prefixed_slice()?;
             if !is_wanted(member, start) {
-                self.skip_additions()?;
+                self.skip_member_additions()?;
                 continue;
             }
             let mut presence = Presence::default();
-            self.for_each_addition(|dot, is_active| presence.record_addition(dot, is_active))?;
+            self.for_each_member_addition(|dot, is_active| presence.record_addition(dot, is_active))?;
             members.insert(record.slice_ref(member), presence);
             on_member_end(self.reader.position());
         }
@@ -59,35 +59,41 @@ impl<'a> Decoder<'a> {
         record: &Bytes,
     ) -> Result<(Members, MemberOffsets<'n>), DecodeError> {
         let mut wanted = wanted.iter().copied().peekable();
-        let mut selected = Vec::new();
+        let mut selected_members = Vec::new();
         let mut ends = Vec::new();
         let is_wanted = |member: &[u8], start| {
             // Both lists are sorted, so a wanted member that sorts before this one is absent, and would be
             // inserted here.
             while let Some(absent) = wanted.next_if(|wanted| *wanted < member) {
-                selected.push((absent, start, false));
+                selected_members.push((absent, start, false));
             }
             wanted
                 .next_if(|wanted| *wanted == member)
-                .map(|found| selected.push((found, start, true)))
+                .map(|found| selected_members.push((found, start, true)))
                 .is_some()
         };
-        let (members, skipped_count, first_offset) =
+        let (members, skipped_member_count, first_offset) =
             self.read_filtered_members(is_wanted, |end| ends.push(end), record)?;
         let end = self.reader.position();
         let mut ends = ends.into_iter();
         let with_range = |(member, start, is_found): (_, usize, bool)| {
             (member, start..is_found.then(|| ends.next()).flatten().unwrap_or(start))
         };
-        let selected =
-            selected.into_iter().map(with_range).chain(wanted.map(|absent| (absent, end..end))).collect();
-        Ok((members, MemberOffsets { set_range: first_offset..end, skipped_count, selected }))
+        let selected_members = selected_members
+            .into_iter()
+            .map(with_range)
+            .chain(wanted.map(|absent| (absent, end..end)))
+            .collect();
+        Ok((
+            members,
+            MemberOffsets { members_byte_range: first_offset..end, skipped_member_count, selected_members },
+        ))
     }
 
     /// Skips the IDs of the writes that added one set member. They need no validation, because the record was
     /// validated when it was loaded into memory.
     #[inline(always)]
-    fn skip_additions(&mut self) -> Result<(), DecodeError> {
+    fn skip_member_additions(&mut self) -> Result<(), DecodeError> {
         for _ in 0..self.reader.read_varint()? {
             self.reader.skip_varint()?;
             self.reader.skip_varint()?;
@@ -101,15 +107,15 @@ impl MemberOffsets<'_> {
     ///
     /// A removed member stays in the set as a tombstone, so no change ever deletes a member's bytes.
     pub(super) fn write_with_changes(&self, record: &[u8], encoder: &mut Encoder, members: &Members) {
-        encoder.writer.write_varint((self.skipped_count + members.len()) as u64);
-        let mut copied_until = self.set_range.start;
-        for (member, range) in &self.selected {
+        encoder.writer.write_varint((self.skipped_member_count + members.len()) as u64);
+        let mut copied_until = self.members_byte_range.start;
+        for (member, range) in &self.selected_members {
             let Some(presence) = members.get(*member) else { continue };
             encoder.writer.write_raw(&record[copied_until..range.start]);
             encoder.writer.write_prefixed_bytes(member);
-            encoder.write_presence(presence);
+            encoder.write_member_presence(presence);
             copied_until = range.end;
         }
-        encoder.writer.write_raw(&record[copied_until..self.set_range.end]);
+        encoder.writer.write_raw(&record[copied_until..self.members_byte_range.end]);
     }
 }

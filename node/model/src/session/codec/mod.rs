@@ -39,7 +39,7 @@ mod write;
 
 use bytes::Bytes;
 
-pub(crate) use decode::{Decoder, NameReader, name_equals};
+pub(crate) use decode::{Decoder, EntryNameReader, name_equals};
 pub use error::DecodeError;
 pub use excerpt::SkippedCounts;
 pub use header::{RecordHeader, is_revocation, read_header};
@@ -92,7 +92,7 @@ impl Default for DecodeLimits {
 }
 
 impl DecodeLimits {
-    pub(crate) fn check_len(&self, record: &Bytes) -> Result<(), DecodeError> {
+    pub(crate) fn check_record_size(&self, record: &Bytes) -> Result<(), DecodeError> {
         if record.len() > self.bytes_max {
             let limit = self.bytes_max;
             let actual = record.len();
@@ -117,7 +117,7 @@ impl Session {
     /// Returns a [`DecodeError`] if the record exceeds `limits`, or is not exactly what [`Session::encode`]
     /// would write.
     pub fn decode(record: &Bytes, limits: &DecodeLimits) -> Result<Self, DecodeError> {
-        limits.check_len(record)?;
+        limits.check_record_size(record)?;
         decode::decode_session(record, limits.items_max)
     }
 }
@@ -125,7 +125,7 @@ impl Session {
 /// An optional section of an encoded session. Each discriminant is the section's bit in the mask that lists
 /// which sections a record contains.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Section {
+pub(crate) enum RecordSection {
     LastSeen = 1,
     Auth = 2,
     Attributes = 4,
@@ -136,12 +136,12 @@ pub(crate) enum Section {
     Lapse = 128,
 }
 
-impl Section {
+impl RecordSection {
     fn bit_if_present(self, is_present: bool) -> u8 {
         if is_present { self as u8 } else { 0 }
     }
 
-    pub(crate) fn is_in(self, sections: u8) -> bool {
+    pub(crate) fn is_in_mask(self, sections: u8) -> bool {
         sections & self as u8 != 0
     }
 
@@ -149,7 +149,7 @@ impl Section {
     pub(crate) fn read_mask(reader: &mut Reader<'_>) -> Result<u8, DecodeError> {
         let sections = reader.read_byte()?;
         let allowed_with_lapse = Self::LastSeen as u8 | Self::Lapse as u8;
-        if Self::Lapse.is_in(sections) && sections & !allowed_with_lapse != 0 {
+        if Self::Lapse.is_in_mask(sections) && sections & !allowed_with_lapse != 0 {
             return Err(DecodeError::Malformed("idle-expired session still has content"));
         }
         Ok(sections)

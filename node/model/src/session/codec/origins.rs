@@ -16,12 +16,12 @@ use crate::session::{Origin, ReplicaId, Session, SessionState, VersionVector};
 pub struct OriginTable {
     origins: SmallVec<[Origin; 4]>,
     /// For each entry of `origins` except the first, whether the decoder has read a reference to it.
-    is_referenced: SmallVec<[bool; 8]>,
+    referenced_flags: SmallVec<[bool; 8]>,
 }
 
 impl OriginTable {
     pub(super) fn new(creator: Origin) -> Self {
-        Self { origins: SmallVec::from_buf_and_len([creator; 4], 1), is_referenced: SmallVec::new() }
+        Self { origins: SmallVec::from_buf_and_len([creator; 4], 1), referenced_flags: SmallVec::new() }
     }
 
     pub(super) fn from_session(session: &Session) -> Self {
@@ -55,7 +55,7 @@ impl OriginTable {
             || self.origins.get(1..).is_some_and(|others| others.binary_search(&origin).is_ok())
     }
 
-    pub(super) fn write(&self, out: &mut Writer) {
+    pub(super) fn write_to(&self, out: &mut Writer) {
         for (i, origin) in self.origins.iter().enumerate() {
             let more = u64::from(i + 1 < self.origins.len());
             out.write_varint(u64::from(origin.replica.0) << 1 | more);
@@ -64,7 +64,7 @@ impl OriginTable {
     }
 
     #[inline(always)]
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub(crate) fn read_from(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (creator, mut has_more) = Self::read_entry(reader)?;
         let mut origins = Self::new(creator);
         while has_more {
@@ -74,7 +74,7 @@ impl OriginTable {
                 return Err(DecodeError::Malformed("origins out of order"));
             }
             origins.origins.push(origin);
-            origins.is_referenced.push(false);
+            origins.referenced_flags.push(false);
         }
         Ok(origins)
     }
@@ -100,14 +100,14 @@ impl OriginTable {
         let index = usize::try_from(index).unwrap_or(usize::MAX);
         let origin = self.origins.get(index).ok_or(DecodeError::Malformed("unknown origin"))?;
         if let Some(other) = index.checked_sub(1) {
-            self.is_referenced[other] = true;
+            self.referenced_flags[other] = true;
         }
         Ok(*origin)
     }
 
     /// Rejects a table with an unreferenced origin, which the canonical encoding never has.
     pub(crate) fn check_all_referenced(&self) -> Result<(), DecodeError> {
-        let unused = self.is_referenced.iter().any(|used| !used);
+        let unused = self.referenced_flags.iter().any(|used| !used);
         if unused { Err(DecodeError::Malformed("unused origin")) } else { Ok(()) }
     }
 }
@@ -130,7 +130,7 @@ pub(super) fn for_each_origin(session: &Session, visit: &mut impl FnMut(Origin))
             visit(cut.origin);
         }
     }
-    body.replays.marks().iter().for_each(|mark| visit(mark.dot.origin));
+    body.replays.attempts().iter().for_each(|mark| visit(mark.dot.origin));
     for write in body.auth.writes() {
         visit(write.dot.origin);
         vector(&write.seen, visit);

@@ -16,13 +16,13 @@ use super::encode::Encoder;
 use super::header::{self, RecordHeader};
 use super::origins::OriginTable;
 use super::write::Writer;
-use super::{DecodeError, DecodeLimits, Section, SkippedCounts};
+use super::{DecodeError, DecodeLimits, RecordSection, SkippedCounts};
 use crate::session::{AttributeRef, Dot, Session, SessionView};
 
 /// The size up to which a patched record of a different length is copied to a new buffer instead of being
 /// resized, in bytes. Copying a small record is faster, because resizing reads allocator tables that are
 /// rarely in the CPU cache.
-const COPIED_BYTES_MAX: usize = 2 << 10;
+const COPIED_RECORD_BYTES_MAX: usize = 2 << 10;
 
 /// A compact version vector: the ID of each writer's latest write, sorted by writer.
 type InlineVersionVector = SmallVec<[Dot; 2]>;
@@ -30,18 +30,18 @@ type InlineVersionVector = SmallVec<[Dot; 2]>;
 /// The byte range of an attribute's writes, and the version vector that covers those writes and their causal
 /// contexts.
 struct LocatedAttribute {
-    writes_range: Range<usize>,
-    clock: InlineVersionVector,
+    writes_byte_range: Range<usize>,
+    version_vector: InlineVersionVector,
 }
 
 /// An encoded record that can be patched in place, with the locations of the attributes to overwrite. The
 /// record is the full state of a session that has not ended.
 pub(crate) struct PatchTarget<'r> {
     header: RecordHeader<'r>,
-    origins: OriginTable,
+    origin_table: OriginTable,
     last_seen_ms: u64,
-    last_seen_range: Range<usize>,
-    attributes: SmallVec<[LocatedAttribute; 1]>,
+    last_seen_byte_range: Range<usize>,
+    located_attributes: SmallVec<[LocatedAttribute; 1]>,
     /// Counts of all attributes, counters and sets in the record, which are needed to enforce the session
     /// limits.
     pub(crate) entry_counts: SkippedCounts,
@@ -54,50 +54,50 @@ pub struct Patch {
     splices: SmallVec<[(Range<usize>, Range<usize>); 2]>,
     /// The replacement bytes. If the patch is for a new local write, they are preceded by the encoded change
     /// to replicate.
-    writer: Writer,
-    fragment_len: usize,
+    replacement_writer: Writer,
+    encoded_fragment_len: usize,
 }
 
 impl<'r> PatchTarget<'r> {
     /// Locates the named attributes in a record. Returns `None` if the record cannot be patched, an attribute
     /// is missing, or `names` is not sorted.
-    pub(crate) fn locate<'n>(
+    pub(crate) fn locate_attributes<'n>(
         view: SessionView<'r>,
         names: impl Iterator<Item = &'n str>,
     ) -> Result<Option<Self>, DecodeError> {
-        if view.has_ended() || !view.is_complete() || !Section::LastSeen.is_in(view.sections) {
+        if view.has_ended() || !view.is_complete() || !RecordSection::LastSeen.is_in_mask(view.section_mask) {
             return Ok(None);
         }
-        let SessionView { header, mut decoder, sections, last_seen_ms, last_seen_range, .. } = view;
-        if Section::Auth.is_in(sections) {
+        let SessionView { header, mut decoder, section_mask, last_seen_ms, last_seen_byte_range, .. } = view;
+        if RecordSection::Auth.is_in_mask(section_mask) {
             decoder.skip_auth()?;
         }
         let mut names = names.peekable();
-        let mut attributes = SmallVec::new();
+        let mut located_attributes = SmallVec::new();
         let mut entry_counts = SkippedCounts::default();
-        decoder.for_each_entry(Section::Attributes.is_in(sections), |decoder, name| {
+        decoder.for_each_entry(RecordSection::Attributes.is_in_mask(section_mask), |decoder, name| {
             // The attribute with the empty name stores the idle timeout, and does not count toward the limit.
             entry_counts.attributes += usize::from(!name.is_empty());
             match names.next_if(|wanted| name_equals(name, wanted) && !name.is_empty()) {
-                Some(_) => decoder.locate_attribute().map(|attribute| attributes.push(attribute)),
+                Some(_) => decoder.locate_attribute().map(|attribute| located_attributes.push(attribute)),
                 None => decoder.skip_attribute(),
             }
         })?;
-        decoder.for_each_entry(Section::Counters.is_in(sections), |decoder, _| {
+        decoder.for_each_entry(RecordSection::Counters.is_in_mask(section_mask), |decoder, _| {
             entry_counts.counters += 1;
-            decoder.for_each_share(|_| {})
+            decoder.for_each_counter_share(|_| {})
         })?;
-        decoder.for_each_entry(Section::Sets.is_in(sections), |decoder, _| {
+        decoder.for_each_entry(RecordSection::Sets.is_in_mask(section_mask), |decoder, _| {
             entry_counts.sets += 1;
-            entry_counts.set_members = entry_counts.set_members.max(decoder.skip_members()?);
+            entry_counts.set_members = entry_counts.set_members.max(decoder.skip_set_members()?);
             Ok(())
         })?;
         let located = Self {
             header,
-            origins: decoder.origins,
+            origin_table: decoder.origin_table,
             last_seen_ms,
-            last_seen_range,
-            attributes,
+            last_seen_byte_range,
+            located_attributes,
             entry_counts,
         };
         Ok(names.next().is_none().then_some(located))
@@ -114,13 +114,14 @@ impl<'r> PatchTarget<'r> {
         attributes: &[AttributeRef<'_>],
         last_seen_ms: u64,
     ) -> Option<Patch> {
-        for LocatedAttribute { clock, .. } in &mut self.attributes {
-            if !self.origins.contains(dot.origin) || covers_dot(clock, dot) {
+        for LocatedAttribute { version_vector, .. } in &mut self.located_attributes {
+            if !self.origin_table.contains(dot.origin) || covers_dot(version_vector, dot) {
                 return None;
             }
             // From here on, `clock` is the new write's causal context, which must omit the write's own
             // origin.
-            clock.retain(|seen| seen.origin != dot.origin && !crate::injected_bug!(PatchHasSeenNothing));
+            version_vector
+                .retain(|seen| seen.origin != dot.origin && !crate::injected_bug!(PatchHasSeenNothing));
         }
         let fragment = self.encode_fragment((dot, hlc), attributes, last_seen_ms);
         Some(self.build_patch(fragment, last_seen_ms, attributes, |encoder, seen, attribute| {
@@ -135,27 +136,28 @@ impl<'r> PatchTarget<'r> {
         attributes: &[AttributeRef<'_>],
         last_seen_ms: u64,
     ) -> Writer {
-        let referenced = self.attributes.iter().flat_map(|located| located.clock.iter().chain([&dot]));
+        let referenced =
+            self.located_attributes.iter().flat_map(|located| located.version_vector.iter().chain([&dot]));
         // The fragment has its own origin table, so its indexes can differ from the record's. The patch must
         // encode the write again.
-        let mut origins = OriginTable::new(self.header.created.origin);
-        referenced.for_each(|referenced| origins.add(referenced.origin));
+        let mut origin_table = OriginTable::new(self.header.creation_stamp.origin);
+        referenced.for_each(|referenced| origin_table.add(referenced.origin));
         let values_bytes: usize = attributes.iter().map(|attribute| attribute.bytes.len()).sum();
         // Reserve space for the patch too, which contains the values a second time.
         let mut writer = Writer::new(256 + 2 * values_bytes);
-        let created_ms = self.header.created.wall_ms();
-        header::write_header(&mut writer, &RecordHeader { complete: false, ..self.header }, &origins);
+        let session_created_ms = self.header.creation_stamp.wall_ms();
+        header::write_header(&mut writer, &RecordHeader { is_complete: false, ..self.header }, &origin_table);
         writer.write_byte(
-            Section::LastSeen.bit_if_present(last_seen_ms != 0)
-                | Section::Attributes.bit_if_present(!attributes.is_empty()),
+            RecordSection::LastSeen.bit_if_present(last_seen_ms != 0)
+                | RecordSection::Attributes.bit_if_present(!attributes.is_empty()),
         );
         if last_seen_ms != 0 {
-            writer.write_varint(last_seen_ms.wrapping_sub(created_ms));
+            writer.write_varint(last_seen_ms.wrapping_sub(session_created_ms));
         }
-        let mut encoder = Encoder { writer, origins, created_ms };
-        for (index, (attribute, located)) in attributes.iter().zip(&self.attributes).enumerate() {
+        let mut encoder = Encoder { writer, origin_table, session_created_ms };
+        for (index, (attribute, located)) in attributes.iter().zip(&self.located_attributes).enumerate() {
             encoder.writer.write_name(attribute.name, index + 1 < attributes.len());
-            encoder.write_causal_metadata(dot, located.clock.iter().copied(), hlc, false);
+            encoder.write_causal_metadata(dot, located.version_vector.iter().copied(), hlc, false);
             encoder.write_value_bytes(attribute.kind, attribute.bytes);
         }
         encoder.writer
@@ -171,21 +173,21 @@ impl<'r> PatchTarget<'r> {
         writes: impl IntoIterator<Item = T>,
         encode_write: impl Fn(&mut Encoder, &InlineVersionVector, T),
     ) -> Patch {
-        let fragment_len = fragment.buffer.len();
-        let created_ms = self.header.created.wall_ms();
-        let mut encoder = Encoder { writer: fragment, origins: self.origins, created_ms };
+        let encoded_fragment_len = fragment.buffer.len();
+        let session_created_ms = self.header.creation_stamp.wall_ms();
+        let mut encoder = Encoder { writer: fragment, origin_table: self.origin_table, session_created_ms };
         let mut splices = SmallVec::new();
         // The last touch time merges by maximum, so it is replaced only by a later time.
         if last_seen_ms > self.last_seen_ms {
-            encoder.writer.write_varint(last_seen_ms.wrapping_sub(created_ms));
-            splices.push((self.last_seen_range, fragment_len..encoder.writer.buffer.len()));
+            encoder.writer.write_varint(last_seen_ms.wrapping_sub(session_created_ms));
+            splices.push((self.last_seen_byte_range, encoded_fragment_len..encoder.writer.buffer.len()));
         }
-        for (located, write) in self.attributes.iter().zip(writes) {
+        for (located, write) in self.located_attributes.iter().zip(writes) {
             let start = encoder.writer.buffer.len();
-            encode_write(&mut encoder, &located.clock, write);
-            splices.push((located.writes_range.clone(), start..encoder.writer.buffer.len()));
+            encode_write(&mut encoder, &located.version_vector, write);
+            splices.push((located.writes_byte_range.clone(), start..encoder.writer.buffer.len()));
         }
-        Patch { splices, writer: encoder.writer, fragment_len }
+        Patch { splices, replacement_writer: encoder.writer, encoded_fragment_len }
     }
 }
 
@@ -193,25 +195,28 @@ impl Patch {
     /// Builds the patch that merges the replicated change `fragment` into `record`. Returns `None` if the
     /// change does nothing, or does more than overwrite existing attributes and the time of the last use.
     pub fn from_fragment(record: &Bytes, fragment: &Session, limits: &DecodeLimits) -> Option<Self> {
-        let body = super::excerpt::entries_only_body(fragment)
+        let body = super::excerpt::body_if_only_entries_changed(fragment)
             .filter(|it| it.counters.is_empty() && it.sets.is_empty())?;
         let names = body.attributes.keys().map(|name| &**name);
-        let located = PatchTarget::locate(SessionView::open(record, limits).ok()?, names).ok()??;
+        let located =
+            PatchTarget::locate_attributes(SessionView::open(record, limits).ok()?, names).ok()??;
         // A patch never rewrites the header, so the two headers must match in everything but the `complete`
         // flag.
-        if located.header != (RecordHeader { complete: true, ..RecordHeader::from_session(fragment) }) {
+        if located.header != (RecordHeader { is_complete: true, ..RecordHeader::from_session(fragment) }) {
             return None;
         }
-        for (register, LocatedAttribute { clock, .. }) in body.attributes.values().zip(&located.attributes) {
+        for (register, LocatedAttribute { version_vector, .. }) in
+            body.attributes.values().zip(&located.located_attributes)
+        {
             let [write] = register.writes() else { return None };
             let mut origins = write.seen.dots.keys().chain([&write.dot.origin]);
             // The write must supersede all stored writes. A concurrent write would have to be kept next to
             // them, which needs a full merge.
-            let has_seen_all = clock.iter().all(|stored| write.covers(*stored))
+            let has_seen_all = version_vector.iter().all(|stored| write.covers_dot(*stored))
                 || crate::injected_bug!(PatchDropsConcurrentWrites);
             if !has_seen_all
-                || covers_dot(clock, write.dot)
-                || !origins.all(|it| located.origins.contains(*it))
+                || covers_dot(version_vector, write.dot)
+                || !origins.all(|it| located.origin_table.contains(*it))
             {
                 return None;
             }
@@ -226,8 +231,8 @@ impl Patch {
 
     /// Returns the encoded change to replicate for a new local write. It is empty if the patch was built by
     /// `from_fragment`.
-    pub fn fragment(&self) -> &[u8] {
-        &self.writer.buffer[..self.fragment_len]
+    pub fn encoded_fragment(&self) -> &[u8] {
+        &self.replacement_writer.buffer[..self.encoded_fragment_len]
     }
 
     /// Returns the length that `record` will have after the patch, in bytes.
@@ -239,7 +244,7 @@ impl Patch {
     /// first, so other readers still see the old record.
     pub fn apply(&self, record: Bytes) -> Bytes {
         let bytes = self.patched_len(&record);
-        if record.is_unique() && (bytes == record.len() || bytes > COPIED_BYTES_MAX) {
+        if record.is_unique() && (bytes == record.len() || bytes > COPIED_RECORD_BYTES_MAX) {
             let mut record = Vec::from(record);
             record.reserve_exact(bytes.saturating_sub(record.len()));
             // Splice from back to front, so that a change in length does not shift the ranges that are still
@@ -252,7 +257,7 @@ impl Patch {
                     record.copy_within(rest.clone(), end);
                     record.truncate(end + rest.len());
                 }
-                record[old.start..end].copy_from_slice(&self.writer.buffer[new.clone()]);
+                record[old.start..end].copy_from_slice(&self.replacement_writer.buffer[new.clone()]);
             }
             // Shrinking to fit does not move the buffer, as long as it stays in the same allocator size
             // class.
@@ -262,7 +267,7 @@ impl Patch {
         let mut copied_until = 0;
         for (old, new) in &self.splices {
             out.extend_from_slice(&record[copied_until..old.start]);
-            out.extend_from_slice(&self.writer.buffer[new.clone()]);
+            out.extend_from_slice(&self.replacement_writer.buffer[new.clone()]);
             copied_until = old.end;
         }
         out.extend_from_slice(&record[copied_until..]);
@@ -293,21 +298,25 @@ impl Decoder<'_> {
     /// Reads the byte range and version vector of an attribute, and skips its values.
     fn locate_attribute(&mut self) -> Result<LocatedAttribute, DecodeError> {
         let start = self.reader.position();
-        let mut clock = InlineVersionVector::new();
-        let mut add = |dot: Dot| match clock.binary_search_by_key(&dot.origin, |stored| stored.origin) {
-            Ok(index) => clock[index] = clock[index].max(dot),
-            Err(index) => clock.insert(index, dot),
-        };
+        let mut version_vector = InlineVersionVector::new();
+        let mut add =
+            |dot: Dot| match version_vector.binary_search_by_key(&dot.origin, |stored| stored.origin) {
+                Ok(index) => version_vector[index] = version_vector[index].max(dot),
+                Err(index) => version_vector.insert(index, dot),
+            };
         loop {
             let (dot, flags) = self.read_dot_and_flags()?;
             add(dot);
             if flags & 2 != 0 {
-                self.for_each_dot(&mut add)?;
+                self.for_each_version_vector_entry(&mut add)?;
             }
-            self.reader.read_hlc(self.created_ms)?;
+            self.reader.read_hlc(self.session_created_ms)?;
             self.reader.skip_value()?;
             if flags & 1 == 0 {
-                return Ok(LocatedAttribute { writes_range: start..self.reader.position(), clock });
+                return Ok(LocatedAttribute {
+                    writes_byte_range: start..self.reader.position(),
+                    version_vector,
+                });
             }
         }
     }

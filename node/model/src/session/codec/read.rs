@@ -11,19 +11,19 @@ const LENGTH_ERROR_MESSAGE: &str = "length exceeds the record size";
 pub struct Reader<'a> {
     record: &'a Bytes,
     /// The bytes that have not been read yet.
-    remaining: &'a [u8],
-    items_left: usize,
+    unread_bytes: &'a [u8],
+    item_budget_left: usize,
     items_max: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(record: &'a Bytes, items_max: usize) -> Self {
-        Self { record, remaining: record, items_left: items_max, items_max }
+        Self { record, unread_bytes: record, item_budget_left: items_max, items_max }
     }
 
     /// Returns the number of bytes read so far.
     pub(crate) fn position(&self) -> usize {
-        self.record.len() - self.remaining.len()
+        self.record.len() - self.unread_bytes.len()
     }
 
     pub(crate) fn record(&self) -> &'a Bytes {
@@ -35,12 +35,12 @@ impl<'a> Reader<'a> {
     pub(crate) fn count_item(&mut self) -> Result<(), DecodeError> {
         let too_many =
             DecodeError::TooLarge { what: "items", limit: self.items_max, actual: self.items_max + 1 };
-        self.items_left = self.items_left.checked_sub(1).ok_or(too_many)?;
+        self.item_budget_left = self.item_budget_left.checked_sub(1).ok_or(too_many)?;
         Ok(())
     }
 
     pub(crate) fn read_byte(&mut self) -> Result<u8, DecodeError> {
-        self.remaining.split_off_first().copied().ok_or(DecodeError::Truncated)
+        self.unread_bytes.split_off_first().copied().ok_or(DecodeError::Truncated)
     }
 
     #[inline(always)]
@@ -48,7 +48,7 @@ impl<'a> Reader<'a> {
         // Fast path: most numbers take one or two bytes. A second byte of 0 is not canonical, and falls
         // through to be rejected.
         let number;
-        (number, self.remaining) = match *self.remaining {
+        (number, self.unread_bytes) = match *self.unread_bytes {
             [low @ ..0x80, ref rest @ ..] => (u64::from(low), rest),
             [low, high @ 1..0x80, ref rest @ ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, rest),
             _ => return self.read_long_varint(),
@@ -92,31 +92,31 @@ impl<'a> Reader<'a> {
         usize::try_from(self.read_varint()?).map_err(|_| DecodeError::Malformed(LENGTH_ERROR_MESSAGE))
     }
 
-    pub(super) fn read_raw(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
-        self.remaining.split_off(..len).ok_or(DecodeError::Truncated)
+    pub(super) fn read_slice(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
+        self.unread_bytes.split_off(..len).ok_or(DecodeError::Truncated)
     }
 
     /// Reads `len` bytes without copying them. The result shares the record's buffer.
-    pub(crate) fn read_shared(&mut self, len: usize) -> Result<Bytes, DecodeError> {
-        let bytes = self.read_raw(len)?;
+    pub(crate) fn read_shared_bytes(&mut self, len: usize) -> Result<Bytes, DecodeError> {
+        let bytes = self.read_slice(len)?;
         Ok(self.record.slice_ref(bytes))
     }
 
     /// Reads a fixed-size byte array.
     pub(crate) fn read_array<const LEN: usize>(&mut self) -> Result<[u8; LEN], DecodeError> {
-        self.read_raw(LEN)?.try_into().map_err(|_| DecodeError::Truncated)
+        self.read_slice(LEN)?.try_into().map_err(|_| DecodeError::Truncated)
     }
 
     /// Reads length-prefixed bytes without copying them. The result shares the record's buffer.
     pub(crate) fn read_prefixed_bytes(&mut self) -> Result<Bytes, DecodeError> {
         let len = self.read_usize()?;
-        self.read_shared(len)
+        self.read_shared_bytes(len)
     }
 
     /// Reads length-prefixed bytes as a borrowed slice.
     pub(crate) fn read_prefixed_slice(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.read_usize()?;
-        self.read_raw(len)
+        self.read_slice(len)
     }
 
     /// Skips an attribute value. Its prefix stores the kind in the lowest two bits, and the length in the
@@ -124,11 +124,11 @@ impl<'a> Reader<'a> {
     #[inline(always)]
     pub(crate) fn skip_value(&mut self) -> Result<(), DecodeError> {
         let head = self.read_usize()?;
-        self.read_raw(head >> 2).map(drop)
+        self.read_slice(head >> 2).map(drop)
     }
 
     fn read_utf8(&mut self, len: usize) -> Result<&'a str, DecodeError> {
-        std::str::from_utf8(self.read_raw(len)?)
+        std::str::from_utf8(self.read_slice(len)?)
             .map_err(|_| DecodeError::Malformed("text is not valid UTF-8"))
     }
 
@@ -148,7 +148,7 @@ impl<'a> Reader<'a> {
     #[inline(always)]
     pub(crate) fn read_raw_name(&mut self) -> Result<(&'a [u8], bool), DecodeError> {
         let head = self.read_usize()?;
-        Ok((self.read_raw(head >> 1)?, head & 1 == 1))
+        Ok((self.read_slice(head >> 1)?, head & 1 == 1))
     }
 
     /// Reads a hybrid logical clock timestamp that is encoded relative to `base_ms`. See
@@ -166,6 +166,6 @@ impl<'a> Reader<'a> {
 
     /// Checks that no bytes are left.
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
-        if self.remaining.is_empty() { Ok(()) } else { Err(DecodeError::Malformed("trailing bytes")) }
+        if self.unread_bytes.is_empty() { Ok(()) } else { Err(DecodeError::Malformed("trailing bytes")) }
     }
 }

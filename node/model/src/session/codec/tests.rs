@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::{DecodeError, DecodeLimits, VERSION_WITH_GENERATION, VERSION_WITHOUT_GENERATION, excerpt};
 use crate::session::history::{
-    CREATED_MS, ReplicaSimulation, any_history, creation_metadata, merge_all, origin,
+    ReplicaSimulation, SESSION_CREATED_MS, any_history, creation_metadata, merge_all, origin,
 };
 use crate::session::view::Content;
 use crate::session::{
@@ -29,17 +29,19 @@ fn any_creation_metadata() -> impl Strategy<Value = CreationMetadata> {
         || prop_oneof![any::<u64>(), (0..100_000_u64).prop_map(|minutes| minutes * 60_000), 0..9_000_u64];
     let origin = (any::<u16>(), any::<u32>()).prop_map(|(replica, incarnation)| origin(replica, incarnation));
     let horizon = (0..4_000_000_000_000_u64)
-        .prop_map(|now_ms| crate::session::Generation::NONE.recreated(now_ms).epoch);
+        .prop_map(|now_ms| crate::session::Generation::NONE.after_recreation(now_ms).epoch_hlc);
     let reused = (prop_oneof![any::<u64>(), horizon], 1..=u32::MAX, 0..4_u8);
     let generation = prop_oneof![Just((0, 0, 0)), reused];
     (".{0,4}", any::<u64>(), origin, time(), time(), generation).prop_map(
-        |(namespace, hlc, origin, deadline, idle, (epoch, renewal, tag))| CreationMetadata {
-            namespace: namespace.as_str().into(),
-            created: Stamp { hlc, origin },
-            absolute_deadline_ms: (hlc >> 16).wrapping_add(deadline),
-            idle_timeout_ms: idle,
-            generation: crate::session::Generation { epoch, renewal },
-            tag,
+        |(namespace, hlc, origin, deadline, idle, (epoch_hlc, renewal_count, logout_rule_tag))| {
+            CreationMetadata {
+                namespace: namespace.as_str().into(),
+                created: Stamp { hlc, origin },
+                absolute_deadline_ms: (hlc >> 16).wrapping_add(deadline),
+                idle_timeout_ms: idle,
+                generation: crate::session::Generation { epoch_hlc, renewal_count },
+                logout_rule_tag,
+            }
         },
     )
 }
@@ -92,7 +94,7 @@ proptest! {
         for held in &all {
             let record = held.encode();
             for fragment in &all {
-                let excerpt = excerpt::decode_for_merge(&record, fragment, &LIMITS).unwrap();
+                let excerpt = excerpt::decode_excerpt_for_merge(&record, fragment, &LIMITS).unwrap();
                 let Some((mut session, source)) = excerpt else { continue };
                 session.merge(fragment.clone());
                 prop_assert_eq!(source.splice_excerpt(&session), Some(merge_all([held.clone(), fragment.clone()]).encode()));
@@ -111,7 +113,7 @@ proptest! {
     }
 
     #[test]
-    fn the_view_agrees_with_the_session(history in any_history(), now_ms in CREATED_MS..CREATED_MS + 50_000_000) {
+    fn the_view_agrees_with_the_session(history in any_history(), now_ms in SESSION_CREATED_MS..SESSION_CREATED_MS + 50_000_000) {
         for session in ReplicaSimulation::run(&history).states_and_fragments() {
             let record = session.encode();
             let view = SessionView::open(&record, &LIMITS).unwrap();
@@ -153,7 +155,7 @@ fn single_attribute_fragment() -> Session {
     let session = Session::new(creation_metadata(origin(1, 3)));
     let mut body = Body::default();
     let dot = Dot { origin: origin(2, 5), seq: 123_456 };
-    let hlc = (CREATED_MS + 3_600_000) << 16;
+    let hlc = (SESSION_CREATED_MS + 3_600_000) << 16;
     body.attributes.insert("theme".into(), Register::default().write(dot, hlc, value_with_len(20)));
     session.fragment(body)
 }
@@ -165,13 +167,13 @@ fn changed_idle_timeout_is_encoded_as_an_unnamed_attribute() {
     let timeout_ms: u64 = 0x0102_0304_0506_0708;
     let mut body = Body::default();
     let dot = Dot { origin: origin(2, 5), seq: 7 };
-    body.idle_timeout_ms = Register::default().write(dot, CREATED_MS << 16, Some(timeout_ms));
+    body.idle_timeout_ms = Register::default().write(dot, SESSION_CREATED_MS << 16, Some(timeout_ms));
     let session = Session::new(creation_metadata(origin(1, 3)));
     let changed = session.fragment(body).encode();
     let mut body = Body::default();
     let bytes = Bytes::copy_from_slice(&timeout_ms.to_be_bytes());
     let value = Value { kind: ValueKind::Data, bytes };
-    body.attributes.insert("n".into(), Register::default().write(dot, CREATED_MS << 16, Some(value)));
+    body.attributes.insert("n".into(), Register::default().write(dot, SESSION_CREATED_MS << 16, Some(value)));
     let mut named = session.fragment(body).encode().to_vec();
     let name = named.windows(2).position(|pair| pair == [1 << 1, b'n']).unwrap();
     named.splice(name..name + 2, [0]);
@@ -193,7 +195,7 @@ fn session_of_512_bytes_has_at_most_100_bytes_of_overhead() {
     let mut body = Body::default();
     for (i, seq) in (0..8).zip(100_000..) {
         let dot = Dot { origin: origin(1, 3), seq };
-        let hlc = (CREATED_MS + seq) << 16;
+        let hlc = (SESSION_CREATED_MS + seq) << 16;
         body.attributes
             .insert(format!("name{i}").into(), Register::default().write(dot, hlc, value_with_len(59)));
     }
@@ -277,19 +279,20 @@ fn logged_in_session_uses_an_excerpt_unless_the_origin_is_new() {
     let writer = origin(2, 5);
     let mut session = Session::new(creation_metadata(creator));
     let auth = AuthBlock { principal: "ada".into(), ..AuthBlock::default() };
-    let write = |seq| (Dot { origin: writer, seq }, (CREATED_MS + seq) << 16);
+    let write = |seq| (Dot { origin: writer, seq }, (SESSION_CREATED_MS + seq) << 16);
     let (dot, hlc) = write(1);
     let mut body = Body::default();
     body.auth = Register::default().write(dot, hlc, Some(auth));
-    body.ids = body.ids.rotate(dot, Stamp { hlc, origin: writer }, SecretHash([7; 16]), 0, CREATED_MS);
+    body.ids =
+        body.ids.rotate(dot, Stamp { hlc, origin: writer }, SecretHash([7; 16]), 0, SESSION_CREATED_MS);
     body.attributes.insert("cart".into(), Register::default().write(dot, hlc, value_with_len(9)));
     session.merge(session.fragment(body));
     let (dot, hlc) = write(2);
     let cart = session.body().unwrap().attributes["cart"].write(dot, hlc, value_with_len(5));
     let fragment = session.fragment(Body { attributes: [("cart".into(), cart)].into(), ..Body::default() });
-    assert!(excerpt::decode_for_merge(&session.encode(), &fragment, &LIMITS).unwrap().is_some());
+    assert!(excerpt::decode_excerpt_for_merge(&session.encode(), &fragment, &LIMITS).unwrap().is_some());
     // A new origin must be added to the origin table, which needs the whole session.
     let cart = Register::default().write(Dot { origin: origin(3, 1), seq: 1 }, hlc, value_with_len(5));
     let fragment = session.fragment(Body { attributes: [("cart".into(), cart)].into(), ..Body::default() });
-    assert!(excerpt::decode_for_merge(&session.encode(), &fragment, &LIMITS).unwrap().is_none());
+    assert!(excerpt::decode_excerpt_for_merge(&session.encode(), &fragment, &LIMITS).unwrap().is_none());
 }

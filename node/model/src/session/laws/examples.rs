@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::session::epoch::covers;
-use crate::session::history::{CREATED_MS, creation_metadata, merge_all, origin};
+use crate::session::history::{SESSION_CREATED_MS, creation_metadata, merge_all, origin};
 use crate::session::{
     AuthBlock, Body, Counter, Dot, Liveness, Presence, PrincipalEpoch, Register, Revocation, Session, Stamp,
     Value, ValueKind, VersionVector,
@@ -37,7 +37,7 @@ fn fragment_does_not_affect_other_entries() {
         let mut body = Body::default();
         let dot = dot(1, seq as u64 + 1);
         body.attributes
-            .insert(name.into(), Register::default().write(dot, CREATED_MS << 16, text_value("1")));
+            .insert(name.into(), Register::default().write(dot, SESSION_CREATED_MS << 16, text_value("1")));
         body.sets.entry("set".into()).or_default().insert(name.into(), Presence::default().add(dot));
         full.merge(full.fragment(body));
     }
@@ -100,10 +100,10 @@ fn concurrent_logins_resolve_to_the_lower_privilege_and_never_mix() {
     let guest = Register::default().write(dot(1, 1), 10, login("guest", 1));
     let admin = Register::default().write(dot(2, 1), 20, login("admin", 3));
     let both = merge_pair(&admin, &guest, Register::merge);
-    let winner = both.lowest_privilege().and_then(|write| write.value.clone());
+    let winner = both.winning_login().and_then(|write| write.value.clone());
     assert_eq!(winner, login("guest", 1));
     let gone = Register::default().write(dot(3, 1), 5, None);
-    assert_eq!(merge_pair(&both, &gone, Register::merge).lowest_privilege().unwrap().value, None);
+    assert_eq!(merge_pair(&both, &gone, Register::merge).winning_login().unwrap().value, None);
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn revocation_drops_the_content_and_needs_no_full_state() {
 #[test]
 fn a_session_is_live_until_its_idle_or_absolute_deadline() {
     let mut session = new_session();
-    let idle_end_ms = CREATED_MS + session.birth.idle_timeout_ms;
+    let idle_end_ms = SESSION_CREATED_MS + session.birth.idle_timeout_ms;
     assert_eq!(session.expires_at_ms(), idle_end_ms);
     assert_eq!(session.liveness(idle_end_ms - 1), Liveness::Live);
     assert_eq!(session.liveness(idle_end_ms), Liveness::Expired);
@@ -166,8 +166,8 @@ fn latest_idle_timeout_wins_whether_shorter_or_longer() {
     let initial = new_session();
     let set = |state: &Session, dot: Dot, after_ms: u64, timeout_ms: u64| {
         let register = &state.body().unwrap().idle_timeout_ms;
-        let idle_timeout_ms = register.write(dot, (CREATED_MS + after_ms) << 16, Some(timeout_ms));
-        let last_seen_ms = CREATED_MS + after_ms;
+        let idle_timeout_ms = register.write(dot, (SESSION_CREATED_MS + after_ms) << 16, Some(timeout_ms));
+        let last_seen_ms = SESSION_CREATED_MS + after_ms;
         merge_pair(
             state,
             &state.fragment(Body { last_seen_ms, idle_timeout_ms, ..Body::default() }),
@@ -175,37 +175,37 @@ fn latest_idle_timeout_wins_whether_shorter_or_longer() {
         )
     };
     let short = set(&initial, dot(1, 1), 10, 2_000);
-    assert_eq!((short.idle_timeout_ms(), short.expires_at_ms()), (2_000, CREATED_MS + 2_010));
+    assert_eq!((short.idle_timeout_ms(), short.expires_at_ms()), (2_000, SESSION_CREATED_MS + 2_010));
     let long = set(&short, dot(2, 1), 20, 9_000_000);
-    assert_eq!(long.expires_at_ms(), CREATED_MS + 9_000_020, "longer than at its birth");
+    assert_eq!(long.expires_at_ms(), SESSION_CREATED_MS + 9_000_020, "longer than at its birth");
     let race = merge_pair(&set(&short, dot(3, 1), 30, 5_000), &long, Session::merge);
-    assert_eq!(race.expires_at_ms(), CREATED_MS + 5_030, "of two at the same time the later one");
+    assert_eq!(race.expires_at_ms(), SESSION_CREATED_MS + 5_030, "of two at the same time the later one");
     let longest = set(&long, dot(1, 2), 40, u64::MAX);
     assert_eq!(longest.expires_at_ms(), initial.birth.absolute_deadline_ms);
 }
 
 #[test]
 fn a_partial_record_is_never_live() {
-    let partial = new_session().fragment(Body { last_seen_ms: CREATED_MS, ..Body::default() });
-    assert_eq!(partial.liveness(CREATED_MS), Liveness::Partial);
-    assert_eq!(partial.liveness(CREATED_MS + 3_600_000), Liveness::Partial);
+    let partial = new_session().fragment(Body { last_seen_ms: SESSION_CREATED_MS, ..Body::default() });
+    assert_eq!(partial.liveness(SESSION_CREATED_MS), Liveness::Partial);
+    assert_eq!(partial.liveness(SESSION_CREATED_MS + 3_600_000), Liveness::Partial);
     assert_eq!(partial.liveness(partial.birth.absolute_deadline_ms), Liveness::Expired);
-    assert_eq!(merge_all([partial, new_session()]).liveness(CREATED_MS), Liveness::Live);
+    assert_eq!(merge_all([partial, new_session()]).liveness(SESSION_CREATED_MS), Liveness::Live);
 }
 
 #[test]
 fn global_logout_ends_logins_that_had_not_seen_it() {
     let mut epoch = PrincipalEpoch::default();
-    assert!(epoch.covers(&VersionVector::new()));
+    assert!(epoch.is_covered_by(&VersionVector::new()));
     let before = epoch.vector().clone();
-    epoch.advance(dot(1, 4));
-    assert!(!epoch.covers(&before));
+    epoch.record_global_logout(dot(1, 4));
+    assert!(!epoch.is_covered_by(&before));
     let between = epoch.vector().clone();
     let mut elsewhere = PrincipalEpoch::default();
-    elsewhere.advance(dot(2, 1));
+    elsewhere.record_global_logout(dot(2, 1));
     epoch.merge(elsewhere);
-    assert!(!epoch.covers(&between));
-    assert!(epoch.covers(epoch.vector()));
+    assert!(!epoch.is_covered_by(&between));
+    assert!(epoch.is_covered_by(epoch.vector()));
     assert!(covers(epoch.vector(), &between));
 }
 

@@ -51,7 +51,7 @@ fn small_creation_metadata() -> impl Strategy<Value = CreationMetadata> {
             absolute_deadline_ms,
             idle_timeout_ms,
             generation: super::Generation::NONE,
-            tag: 0,
+            logout_rule_tag: 0,
         }
     })
 }
@@ -66,7 +66,7 @@ proptest! {
     ) {
         let mut of = pick_three_sessions(&ReplicaSimulation::run(&history), &picks);
         for ((session, birth), (epoch, renewal)) in of.iter_mut().zip(births).zip(generations) {
-            session.birth = CreationMetadata { generation: super::Generation { epoch, renewal }, ..birth };
+            session.birth = CreationMetadata { generation: super::Generation { epoch_hlc: epoch, renewal_count: renewal }, ..birth };
         }
         let [a, b, c] = of;
         check_merge_laws(&a, &b, &c, Session::merge)?;
@@ -143,7 +143,7 @@ proptest! {
     #[test]
     fn replicas_converge_without_losing_writes(history in any_history(), order in any::<u64>()) {
         let world = ReplicaSimulation::run(&history);
-        let states = merge_all(world.states.clone());
+        let states = merge_all(world.replica_states.clone());
         let mut fragments = world.fragments.clone();
         // Shuffle the fragments, because they must not depend on causal delivery.
         fragments.sort_by_key(|fragment| xxhash_rust::xxh3::xxh3_64_with_seed(&fragment.encode(), order));

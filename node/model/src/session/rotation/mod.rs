@@ -60,7 +60,7 @@ pub enum IdVerdict {
 
 impl Write<Rotation> {
     /// Returns the sort key that picks the winner among concurrent rotations. The highest key wins.
-    fn rank(&self) -> (Option<Stamp>, Stamp) {
+    fn conflict_sort_key(&self) -> (Option<Stamp>, Stamp) {
         (self.last_login_stamp().filter(|_| !crate::injected_bug!(LaterRoutineBeatsLogin)), self.stamp())
     }
 
@@ -78,14 +78,16 @@ impl Write<Rotation> {
 impl Register<Rotation> {
     /// Returns the winning rotation, or `None` if the ID was never rotated.
     #[must_use]
-    pub fn current(&self) -> Option<&Write<Rotation>> {
-        self.writes().iter().max_by_key(|write| write.rank())
+    pub fn winning_rotation(&self) -> Option<&Write<Rotation>> {
+        self.writes().iter().max_by_key(|write| write.conflict_sort_key())
     }
 
     /// Returns the hash of the secret part of the session's current ID.
     #[must_use]
     pub fn current_secret(&self) -> SecretHash {
-        self.current().and_then(|write| write.value.as_ref()).map_or(SecretHash::FIRST, |it| it.secret)
+        self.winning_rotation()
+            .and_then(|write| write.value.as_ref())
+            .map_or(SecretHash::ORIGINAL_ID, |it| it.secret)
     }
 
     /// Checks whether the session ID that a client presented is accepted at `now_ms`, in milliseconds since
@@ -95,7 +97,7 @@ impl Register<Rotation> {
         if *presented == self.current_secret() {
             return IdVerdict::Current;
         }
-        match self.accepted_until_ms(presented) {
+        match self.grace_period_end_ms(presented) {
             None => IdVerdict::Unknown,
             Some(until_ms) if now_ms < until_ms => IdVerdict::Alias,
             Some(_) if crate::injected_bug!(ReplacedIdIsAccepted) => IdVerdict::Alias,
@@ -108,15 +110,15 @@ impl Register<Rotation> {
     #[must_use]
     pub fn rotate(&self, dot: Dot, stamp: Stamp, secret: SecretHash, grace_ms: u64, now_ms: u64) -> Self {
         let grace_ends_ms = if grace_ms == 0 { 0 } else { now_ms.saturating_add(grace_ms) };
-        let cut = self.current().and_then(Write::last_login_stamp);
-        let cut = if grace_ms == 0 { Some(stamp_above(cut, stamp)) } else { cut };
+        let cut = self.winning_rotation().and_then(Write::last_login_stamp);
+        let cut = if grace_ms == 0 { Some(raise_stamp_above(cut, stamp)) } else { cut };
         let mut replaced =
             vec![ReplacedId { secret: self.current_secret(), accepted_until_ms: grace_ends_ms }];
         // The new write supersedes all concurrent rotations, so it must carry over their IDs and grace
         // periods.
-        for earlier in self.known_secrets() {
+        for earlier in self.known_secret_hashes() {
             if replaced.len() < REPLACED_IDS_MAX && replaced.iter().all(|it| it.secret != earlier) {
-                let until_ms = self.accepted_until_ms(&earlier).unwrap_or_default();
+                let until_ms = self.grace_period_end_ms(&earlier).unwrap_or_default();
                 // A rotation without a grace period also ends all earlier grace periods. Otherwise, a
                 // pre-login ID would give access to the logged-in session.
                 let is_accepted =
@@ -132,10 +134,10 @@ impl Register<Rotation> {
     ///
     /// A grace period counts only if its rotation had seen the same latest login as the winning rotation.
     /// Otherwise, an ID from before a login could access the logged-in session.
-    fn accepted_until_ms(&self, presented: &SecretHash) -> Option<u64> {
-        let winner = self.current()?;
+    fn grace_period_end_ms(&self, presented: &SecretHash) -> Option<u64> {
+        let winner = self.winning_rotation()?;
         // The first ID always existed, so it counts as replaced even after it has dropped off the list.
-        let mut until_ms = (*presented == SecretHash::FIRST).then_some(0);
+        let mut until_ms = (*presented == SecretHash::ORIGINAL_ID).then_some(0);
         for (write, rotation) in self.writes().iter().filter_map(|it| Some((it, it.value.as_ref()?))) {
             let has_seen_last_login = write.last_login_stamp() == winner.last_login_stamp();
             let grace_as_loser = (rotation.secret == *presented).then_some(rotation.grace_ends_ms);
@@ -148,9 +150,9 @@ impl Register<Rotation> {
     }
 
     /// Returns the hashes of all known IDs, starting with those that clients are most likely to present.
-    fn known_secrets(&self) -> Vec<SecretHash> {
+    fn known_secret_hashes(&self) -> Vec<SecretHash> {
         let mut writes: Vec<_> = self.writes().iter().collect();
-        writes.sort_by_key(|write| std::cmp::Reverse(write.rank()));
+        writes.sort_by_key(|write| std::cmp::Reverse(write.conflict_sort_key()));
         let rotations: Vec<_> = writes.into_iter().filter_map(|write| write.value.as_ref()).collect();
         let newest = rotations.iter().map(|rotation| rotation.secret);
         newest.chain(rotations.iter().flat_map(|it| it.replaced.iter().map(|it| it.secret))).collect()
@@ -162,7 +164,7 @@ impl Register<Rotation> {
 ///
 /// A concurrent rotation with a grace period inherits the earlier value, and must not win over the new
 /// rotation.
-fn stamp_above(earlier: Option<Stamp>, stamp: Stamp) -> Stamp {
+fn raise_stamp_above(earlier: Option<Stamp>, stamp: Stamp) -> Stamp {
     match earlier {
         Some(cut) if cut >= stamp => Stamp { hlc: cut.hlc.saturating_add(1), ..stamp },
         _ => stamp,
@@ -196,6 +198,14 @@ impl Register<Rotation> {
     #[doc(hidden)]
     pub fn judge(&self, presented: &SecretHash, now_ms: u64) -> IdVerdict {
         self.check_id(presented, now_ms)
+    }
+}
+
+impl Register<Rotation> {
+    #[deprecated(note = "renamed to `winning_rotation`")]
+    #[doc(hidden)]
+    pub fn current(&self) -> Option<&Write<Rotation>> {
+        self.winning_rotation()
     }
 }
 

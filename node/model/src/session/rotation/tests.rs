@@ -2,7 +2,7 @@ use super::*;
 use crate::session::history::origin;
 
 const NOW_MS: u64 = 1_000_000;
-const FIRST_ID: SecretHash = SecretHash::FIRST;
+const FIRST_ID: SecretHash = SecretHash::ORIGINAL_ID;
 
 fn hash(number: u8) -> SecretHash {
     SecretHash([number; 16])
@@ -97,7 +97,7 @@ fn login_wins_over_concurrent_rotation_even_after_a_future_dated_login() {
         assert_eq!([FIRST_ID, hash(1), hash(3)].map(|id| verdict_at(&ids, id, 30)), [IdVerdict::Replaced; 3]);
         let followed = merge_both_ways(&rotated(&login, replica, 25, 4, 1_000), &routine);
         assert_eq!(verdict_at(&followed, hash(4), 30), IdVerdict::Current);
-        assert!(!followed.current().unwrap().is_without_grace());
+        assert!(!followed.winning_rotation().unwrap().is_without_grace());
         let again = merge_both_ways(&rotated(&login, replica, 26, 5, 0), &rotated(&login, 4, 27, 6, 1_000));
         assert_eq!(verdict_at(&again, hash(5), 30), IdVerdict::Current);
     }
@@ -130,7 +130,7 @@ fn replaced_id_list_is_bounded_but_the_first_id_stays_known() {
     for number in 1..=20_u8 {
         ids = rotated(&ids, 1, number.into(), number, 1_000);
     }
-    let rotation = ids.current().unwrap().value.as_ref().unwrap();
+    let rotation = ids.winning_rotation().unwrap().value.as_ref().unwrap();
     assert_eq!(rotation.replaced.len(), REPLACED_IDS_MAX);
     assert_eq!(verdict_at(&ids, hash(19), 21), IdVerdict::Alias);
     assert_eq!(

@@ -21,7 +21,7 @@ fn create_returns_complete_session_as_its_fragment() {
         absolute_deadline_ms: START_MS + ABSOLUTE_TIMEOUT_MS,
         idle_timeout_ms: IDLE_TIMEOUT_MS,
         generation: crate::session::Generation::NONE,
-        tag: 0,
+        logout_rule_tag: 0,
     };
     let mut expected = Session::new(birth);
     let SessionState::Live(body) = &mut expected.root else { panic!("it is live") };
@@ -141,8 +141,11 @@ fn idle_timeout_can_change_and_repeats_are_coalesced() {
     let long_ms = IDLE_TIMEOUT_MS * 10;
     let (long, _) = set_idle_timeout(&state, 0, long_ms);
     // The touch threshold is based on the current idle timeout, not the one from creation.
-    assert_eq!(set_idle_timeout(&long, long_ms / TOUCH_THRESHOLD_DIVISOR, long_ms), (long.clone(), false));
-    assert!(set_idle_timeout(&long, long_ms / TOUCH_THRESHOLD_DIVISOR + 1, long_ms).1);
+    assert_eq!(
+        set_idle_timeout(&long, long_ms / TOUCH_WRITE_THRESHOLD_DIVISOR, long_ms),
+        (long.clone(), false)
+    );
+    assert!(set_idle_timeout(&long, long_ms / TOUCH_WRITE_THRESHOLD_DIVISOR + 1, long_ms).1);
     assert!(set_idle_timeout(&long, 1, IDLE_TIMEOUT_MS).1, "a shorter one holds at once");
     // A request that keeps the same deadline is not written, unless the last touch is older than the
     // threshold.

@@ -11,7 +11,7 @@ fn each_limit_is_enforced() {
             dot: dot(3),
             stamp: stamp(now_ms),
             now_ms,
-            shown: SecretHash::FIRST,
+            shown: SecretHash::ORIGINAL_ID,
             limits: &limits,
             unread: SkippedCounts::default(),
         };

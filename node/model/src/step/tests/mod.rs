@@ -45,7 +45,7 @@ fn step_at(
         dot: dot(seq),
         stamp: stamp(now_ms),
         now_ms,
-        shown: SecretHash::FIRST,
+        shown: SecretHash::ORIGINAL_ID,
         limits: &limits,
         unread: SkippedCounts::default(),
     };

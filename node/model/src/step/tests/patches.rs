@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::session::codec::patch::Patch;
-use crate::session::history::{CREATED_MS, ReplicaSimulation, any_history, merge_all};
+use crate::session::history::{ReplicaSimulation, SESSION_CREATED_MS, any_history, merge_all};
 use crate::session::{DecodeLimits, SessionView};
 
 /// Returns the patched record. Asserts that patching a copy and patching in place give the same bytes.
@@ -21,7 +21,7 @@ fn apply_patch_both_ways(patch: &Patch, record: &Bytes) -> Bytes {
 fn try_patch_update(record: &Bytes, update: &Update, ctx: &StepContext<'_>) -> Option<OverwriteOutcome> {
     let command = Command::Update(update.clone());
     let view = SessionView::open(record, &DecodeLimits::default()).unwrap();
-    try_overwrite(view, &overwritten_attributes(&command)?, &command, ctx)
+    try_overwrite_attributes(view, &overwritten_attributes(&command)?, &command, ctx)
 }
 
 fn any_update() -> impl Strategy<Value = Update> {
@@ -45,10 +45,10 @@ proptest! {
         let limits = &SessionLimits { attributes_max, value_bytes_max: 4_900, ..SessionLimits::default() };
         let mut state = merge_all(ReplicaSimulation::run(&history).states_and_fragments());
         for (seq, (update, replica, after_ms)) in (120..).zip(updates) {
-            let (origin, now_ms, record) = (origin(replica), CREATED_MS + after_ms, state.encode());
+            let (origin, now_ms, record) = (origin(replica), SESSION_CREATED_MS + after_ms, state.encode());
             let (dot, stamp) = (Dot { origin, seq }, Stamp { hlc: now_ms << 16 | (seq % 2), origin });
             let current = state.body().filter(|_| seq % 7 > 0).map(|body| body.ids.current_secret());
-            let shown = current.unwrap_or(SecretHash::FIRST);
+            let shown = current.unwrap_or(SecretHash::ORIGINAL_ID);
             let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread: SkippedCounts::default() };
             let patched = try_patch_update(&record, &update, &ctx);
             let stepped = step(Some(state.clone()), &Command::Update(update), &ctx);
@@ -58,7 +58,7 @@ proptest! {
             if let Some(OverwriteOutcome::Patch(patch)) = patched {
                 let stepped = stepped.as_ref().unwrap();
                 prop_assert_eq!(apply_patch_both_ways(&patch, &record), stepped.state.encode());
-                prop_assert_eq!(patch.fragment(), stepped.fragment.as_ref().unwrap().encode());
+                prop_assert_eq!(patch.encoded_fragment(), stepped.fragment.as_ref().unwrap().encode());
             }
             state = stepped.map_or(state, |stepped| stepped.state);
         }
@@ -85,13 +85,13 @@ fn attribute_overwrite_is_patched_on_writer_and_replicas() {
     let limits = &test_limits();
     let decode = DecodeLimits::default();
     let now_ms = START_MS + 2;
-    let shown = SecretHash::FIRST;
+    let shown = SecretHash::ORIGINAL_ID;
     let unread = SkippedCounts::default();
     let ctx = StepContext { dot: dot(3), stamp: stamp(now_ms), now_ms, shown, limits, unread };
     let Some(OverwriteOutcome::Patch(patch)) = try_patch_update(&record, &update, &ctx) else {
         panic!("no patch")
     };
-    let fragment = Bytes::copy_from_slice(patch.fragment());
+    let fragment = Bytes::copy_from_slice(patch.encoded_fragment());
     let merge =
         Patch::from_fragment(&record, &Session::decode(&fragment, &decode).unwrap(), &decode).unwrap();
     assert_eq!(apply_patch_both_ways(&patch, &record), apply_patch_both_ways(&merge, &record));

@@ -67,7 +67,7 @@ fn login_changes_content_and_id_in_one_fragment() {
     assert_eq!(&*session_body(&copy).auth.value().unwrap().principal, "ada");
     for command in sample_commands() {
         assert_eq!(
-            step_with_id(&copy, SecretHash::FIRST, 3, 2, &command),
+            step_with_id(&copy, SecretHash::ORIGINAL_ID, 3, 2, &command),
             Err(StepError::Rotated),
             "{command:?}"
         );
@@ -87,16 +87,19 @@ fn old_id_allows_everything_except_rotation_during_grace_period() {
     let last_valid_ms = GRACE_MS - 1;
     let grace_end_ms = GRACE_MS;
     for command in &sample_commands()[..3] {
-        assert!(step_with_id(&state, SecretHash::FIRST, 3, last_valid_ms, command).is_ok(), "{command:?}");
+        assert!(
+            step_with_id(&state, SecretHash::ORIGINAL_ID, 3, last_valid_ms, command).is_ok(),
+            "{command:?}"
+        );
         assert_eq!(
-            step_with_id(&state, SecretHash::FIRST, 3, grace_end_ms, command),
+            step_with_id(&state, SecretHash::ORIGINAL_ID, 3, grace_end_ms, command),
             Err(StepError::Rotated),
             "{command:?}"
         );
     }
     let again = step_with_id(
         &state,
-        SecretHash::FIRST,
+        SecretHash::ORIGINAL_ID,
         3,
         last_valid_ms,
         &rotate_command(2, GRACE_MS, Changes::default()),
@@ -108,7 +111,7 @@ fn old_id_allows_everything_except_rotation_during_grace_period() {
 fn rotation_retry_is_idempotent_with_old_or_new_id() {
     let command = rotate_command(1, 0, Changes { add_counters: vec![("n".into(), 1)], ..Changes::default() });
     let state = step_at(Some(&new_session()), 2, 0, &command).unwrap().state;
-    for shown in [SecretHash::FIRST, secret_hash(1)] {
+    for shown in [SecretHash::ORIGINAL_ID, secret_hash(1)] {
         let again = step_with_id(&state, shown, 3, 1, &command).unwrap();
         assert_eq!((again.reply, again.fragment), (Reply::Rotated { secret: secret_hash(1) }, None));
         assert_eq!(again.state, state);
@@ -130,21 +133,24 @@ fn rejects_grace_period_above_limit() {
 fn marks_replay_only_for_replaced_id_and_once_per_minute() {
     let state =
         step_at(Some(&new_session()), 2, 0, &rotate_command(1, GRACE_MS, Changes::default())).unwrap().state;
-    for (shown, after_ms) in [(SecretHash::FIRST, 0), (secret_hash(1), GRACE_MS), (secret_hash(7), GRACE_MS)]
+    for (shown, after_ms) in
+        [(SecretHash::ORIGINAL_ID, 0), (secret_hash(1), GRACE_MS), (secret_hash(7), GRACE_MS)]
     {
         let output = step_with_id(&state, shown, 3, after_ms, &Command::MarkReplay).unwrap();
         assert_eq!((output.fragment, &output.state), (None, &state));
     }
-    let marked = step_with_id(&state, SecretHash::FIRST, 3, GRACE_MS, &Command::MarkReplay).unwrap();
+    let marked = step_with_id(&state, SecretHash::ORIGINAL_ID, 3, GRACE_MS, &Command::MarkReplay).unwrap();
     let fragment = marked.fragment.unwrap();
-    assert_eq!(fragment.body().unwrap().replays.marks().len(), 1);
+    assert_eq!(fragment.body().unwrap().replays.attempts().len(), 1);
     assert_eq!(fragment.body().unwrap().last_seen_ms, 0, "it keeps nothing alive");
     let soon =
-        step_with_id(&marked.state, SecretHash::FIRST, 4, GRACE_MS + 59_999, &Command::MarkReplay).unwrap();
+        step_with_id(&marked.state, SecretHash::ORIGINAL_ID, 4, GRACE_MS + 59_999, &Command::MarkReplay)
+            .unwrap();
     assert_eq!(soon.fragment, None);
     let later =
-        step_with_id(&marked.state, SecretHash::FIRST, 4, GRACE_MS + 60_000, &Command::MarkReplay).unwrap();
-    assert_eq!(session_body(&later.state).replays.marks().len(), 2);
+        step_with_id(&marked.state, SecretHash::ORIGINAL_ID, 4, GRACE_MS + 60_000, &Command::MarkReplay)
+            .unwrap();
+    assert_eq!(session_body(&later.state).replays.attempts().len(), 2);
 }
 
 #[test]
@@ -152,11 +158,11 @@ fn partial_session_can_be_revoked_only_with_a_known_id() {
     let full = new_session();
     let part = full.fragment(Body::default());
     assert_eq!(step_with_id(&part, secret_hash(1), 3, 0, &revoke_command("logout")), Err(StepError::Partial));
-    assert!(step_with_id(&part, SecretHash::FIRST, 3, 0, &revoke_command("logout")).is_ok());
+    assert!(step_with_id(&part, SecretHash::ORIGINAL_ID, 3, 0, &revoke_command("logout")).is_ok());
     let part =
         step_at(Some(&full), 2, 0, &rotate_command(1, 0, Changes::default())).unwrap().fragment.unwrap();
     assert_eq!(
-        step_with_id(&part, SecretHash::FIRST, 3, 0, &revoke_command("logout")),
+        step_with_id(&part, SecretHash::ORIGINAL_ID, 3, 0, &revoke_command("logout")),
         Err(StepError::Rotated)
     );
     assert!(step_with_id(&part, secret_hash(1), 3, 0, &revoke_command("logout")).is_ok());
@@ -230,7 +236,7 @@ impl RotationSimulation {
             clocks: vec![Hlc::starting_after(START_MS << 16); 3],
             last_seqs: [1; 3],
             now_ms: START_MS,
-            issued_ids: vec![SecretHash::FIRST],
+            issued_ids: vec![SecretHash::ORIGINAL_ID],
             login_rotations: Vec::new(),
             written_attributes: Vec::new(),
         }
@@ -351,7 +357,7 @@ proptest! {
         let current = world.issued_ids.iter().filter(|id| body.ids.check_id(id, now_ms) == IdVerdict::Current);
         prop_assert_eq!(current.count(), 1);
         // The winning rotation must be the latest login, or must have seen it.
-        prop_assert_eq!(world.find_lost_login_rotation(body.ids.current()), None);
+        prop_assert_eq!(world.find_lost_login_rotation(body.ids.winning_rotation()), None);
         for name in &world.written_attributes {
             prop_assert!(body.attributes.contains_key(name.as_str()));
         }

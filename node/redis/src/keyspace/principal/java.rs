@@ -6,11 +6,11 @@
 use std::rc::Rc;
 
 use super::{
-    OAUTH_ATTRIBUTES_FIELD, OAUTH_NAME_KEY_FIELD, SAML_INDEXES_FIELD, SAML_NAME_FIELD, USERNAME_FIELD,
+    OAUTH_ATTRIBUTES_FIELD, OAUTH_NAME_KEY_FIELD, SAML_NAME_FIELD, SAML_SESSION_INDEXES_FIELD, USERNAME_FIELD,
 };
 
 /// The header of every Java serialization stream: `STREAM_MAGIC` followed by `STREAM_VERSION`.
-pub(super) const MAGIC: &[u8] = &[0xac, 0xed, 0, 5];
+pub(super) const STREAM_HEADER: &[u8] = &[0xac, 0xed, 0, 5];
 
 const TC_NULL: u8 = 0x70;
 const TC_REFERENCE: u8 = 0x71;
@@ -30,30 +30,30 @@ const SC_WRITE_METHOD: u8 = 1;
 const SC_EXTERNALIZABLE: u8 = 4;
 
 /// The maximum depth of nested objects, and of a class hierarchy.
-const DEPTH_MAX: usize = 64;
+const NESTING_DEPTH_MAX: usize = 64;
 /// The maximum size of a serialized Java value that the parser accepts, in bytes. This is the highest session
 /// size limit that can be configured.
 const STREAM_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
 enum JavaValue {
-    Handle(usize),
+    ObjectHandle(usize),
     Number(i64),
-    Other,
+    NullOrOtherPrimitive,
 }
 
 /// An object that was parsed from a Java serialization stream. Later parts of the stream can refer to it by
 /// its handle, which is a sequential number.
-enum HandleTarget<'a> {
+enum StreamObject<'a> {
     Text(&'a [u8]),
     Class(Rc<ClassDescriptor<'a>>),
     /// An instance of a Java class. `custom_values` contains the values that the class's `writeObject` method
     /// wrote after the fields. For a map, these are alternating keys and values.
-    Object {
+    Instance {
         fields: Vec<(&'a [u8], JavaValue)>,
         custom_values: Vec<JavaValue>,
     },
-    Other,
+    Unparsed,
 }
 
 #[derive(Default)]
@@ -67,24 +67,26 @@ struct ClassDescriptor<'a> {
 
 impl ClassDescriptor<'_> {
     /// Iterates over this class and then its superclasses.
-    fn hierarchy(&self) -> impl Iterator<Item = &Self> {
+    fn self_and_superclasses(&self) -> impl Iterator<Item = &Self> {
         std::iter::successors(Some(self), |class| class.superclass.as_deref())
     }
 }
 
 struct StreamParser<'a> {
-    remaining: &'a [u8],
-    handles: Vec<HandleTarget<'a>>,
+    remaining_input: &'a [u8],
+    objects_by_handle: Vec<StreamObject<'a>>,
 }
 
 /// Extracts the user name from a serialized Java object, by following the field names in `path`. Returns an
 /// empty string if there is no user, and `None` if the object cannot be parsed.
 pub(super) fn extract_principal(bytes: &[u8], path: &[String]) -> Option<String> {
-    let remaining = bytes.strip_prefix(MAGIC).filter(|remaining| remaining.len() <= STREAM_BYTES_MAX)?;
-    let mut stream = StreamParser { remaining, handles: Vec::new() };
-    let root = stream.read_value(DEPTH_MAX)?;
+    let remaining_input = bytes
+        .strip_prefix(STREAM_HEADER)
+        .filter(|remaining_input| remaining_input.len() <= STREAM_BYTES_MAX)?;
+    let mut stream = StreamParser { remaining_input, objects_by_handle: Vec::new() };
+    let root = stream.read_value(NESTING_DEPTH_MAX)?;
     let user = path.iter().try_fold(root, |object, name| stream.find_field(object, name));
-    Some(user.and_then(|user| stream.user_name(user)).unwrap_or_default())
+    Some(user.and_then(|user| stream.find_user_name(user)).unwrap_or_default())
 }
 
 impl<'a> StreamParser<'a> {
@@ -92,39 +94,41 @@ impl<'a> StreamParser<'a> {
         let depth_left = depth_left.checked_sub(1)?;
         let code = self.read_byte()?;
         let class = match code {
-            TC_NULL => return Some(JavaValue::Other),
-            TC_REFERENCE => return self.read_uint(4)?.checked_sub(BASE_WIRE_HANDLE).map(JavaValue::Handle),
+            TC_NULL => return Some(JavaValue::NullOrOtherPrimitive),
+            TC_REFERENCE => {
+                return self.read_uint(4)?.checked_sub(BASE_WIRE_HANDLE).map(JavaValue::ObjectHandle);
+            }
             TC_OBJECT | TC_ARRAY | TC_CLASS | TC_ENUM => self.read_class(depth_left)?,
             _ => None,
         };
         // Java assigns an object's handle after its class descriptor, but before its content.
-        let handle = self.handles.len();
-        self.handles.push(HandleTarget::Other);
-        self.handles[handle] = match code {
-            TC_STRING => HandleTarget::Text(self.read_length_prefixed(2)?),
-            TC_LONGSTRING => HandleTarget::Text(self.read_length_prefixed(8)?),
+        let handle = self.objects_by_handle.len();
+        self.objects_by_handle.push(StreamObject::Unparsed);
+        self.objects_by_handle[handle] = match code {
+            TC_STRING => StreamObject::Text(self.read_length_prefixed(2)?),
+            TC_LONGSTRING => StreamObject::Text(self.read_length_prefixed(8)?),
             TC_CLASSDESC | TC_PROXYCLASSDESC => {
-                HandleTarget::Class(Rc::new(self.read_class_descriptor(code, depth_left)?))
+                StreamObject::Class(Rc::new(self.read_class_descriptor(code, depth_left)?))
             }
-            TC_OBJECT => self.read_object(&*class?, depth_left)?,
+            TC_OBJECT => self.read_instance(&*class?, depth_left)?,
             TC_ARRAY => {
                 let kind = *class?.name.get(1)?;
                 (0..self.read_uint(4)?)
                     .try_for_each(|_| self.read_typed_value(kind, depth_left).map(drop))?;
-                HandleTarget::Other
+                StreamObject::Unparsed
             }
-            TC_ENUM => self.read_value(depth_left).map(|_| HandleTarget::Other)?,
-            TC_CLASS => HandleTarget::Other,
+            TC_ENUM => self.read_value(depth_left).map(|_| StreamObject::Unparsed)?,
+            TC_CLASS => StreamObject::Unparsed,
             _ => return None,
         };
-        Some(JavaValue::Handle(handle))
+        Some(JavaValue::ObjectHandle(handle))
     }
 
     /// Reads a class descriptor or a reference to one. Returns `Some(None)` for a null class, and `None` if
     /// the stream is malformed.
     fn read_class(&mut self, depth_left: usize) -> Option<Option<Rc<ClassDescriptor<'a>>>> {
         let value = self.read_value(depth_left)?;
-        Some(if let Some(HandleTarget::Class(class)) = self.resolve_handle(value) {
+        Some(if let Some(StreamObject::Class(class)) = self.resolve_handle(value) {
             Some(Rc::clone(class))
         } else {
             None
@@ -150,17 +154,17 @@ impl<'a> StreamParser<'a> {
         // Skip the class annotations.
         self.read_custom_values(&mut Vec::new(), depth_left)?;
         class.superclass = self.read_class(depth_left)?;
-        (class.hierarchy().count() <= DEPTH_MAX).then_some(class)
+        (class.self_and_superclasses().count() <= NESTING_DEPTH_MAX).then_some(class)
     }
 
-    fn read_object(&mut self, class: &ClassDescriptor<'a>, depth_left: usize) -> Option<HandleTarget<'a>> {
+    fn read_instance(&mut self, class: &ClassDescriptor<'a>, depth_left: usize) -> Option<StreamObject<'a>> {
         let mut fields = Vec::new();
         let mut custom_values = Vec::new();
         if class.flags & SC_EXTERNALIZABLE != 0 {
-            return self.read_custom_values(&mut custom_values, depth_left).map(|()| HandleTarget::Other);
+            return self.read_custom_values(&mut custom_values, depth_left).map(|()| StreamObject::Unparsed);
         }
         // Java writes the fields of the topmost superclass first.
-        for class in class.hierarchy().collect::<Vec<_>>().into_iter().rev() {
+        for class in class.self_and_superclasses().collect::<Vec<_>>().into_iter().rev() {
             for (kind, name) in &class.fields {
                 fields.push((*name, self.read_typed_value(*kind, depth_left)?));
             }
@@ -168,14 +172,14 @@ impl<'a> StreamParser<'a> {
                 self.read_custom_values(&mut custom_values, depth_left)?;
             }
         }
-        Some(HandleTarget::Object { fields, custom_values })
+        Some(StreamObject::Instance { fields, custom_values })
     }
 
     /// Reads the extra data that a class's `writeObject` method wrote, up to its end marker
     /// `TC_ENDBLOCKDATA`. Appends the objects to `values`, and skips raw bytes.
     fn read_custom_values(&mut self, values: &mut Vec<JavaValue>, depth_left: usize) -> Option<()> {
         loop {
-            match *self.remaining.first()? {
+            match *self.remaining_input.first()? {
                 TC_ENDBLOCKDATA => return self.read_byte().map(drop),
                 TC_BLOCKDATA => _ = self.read_byte().and(self.read_length_prefixed(1))?,
                 TC_BLOCKDATALONG => _ = self.read_byte().and(self.read_length_prefixed(4))?,
@@ -190,7 +194,7 @@ impl<'a> StreamParser<'a> {
             b'I' => return Some(JavaValue::Number((self.read_uint(4)? as i32).into())),
             b'J' => {
                 return Some(JavaValue::Number(i64::from_be_bytes(
-                    self.remaining.split_off(..8)?.try_into().ok()?,
+                    self.remaining_input.split_off(..8)?.try_into().ok()?,
                 )));
             }
             b'B' | b'Z' => 1,
@@ -199,17 +203,17 @@ impl<'a> StreamParser<'a> {
             b'D' => 8,
             _ => return None,
         };
-        self.remaining.split_off(..bytes).map(|_| JavaValue::Other)
+        self.remaining_input.split_off(..bytes).map(|_| JavaValue::NullOrOtherPrimitive)
     }
 
     fn read_byte(&mut self) -> Option<u8> {
-        self.remaining.split_off_first().copied()
+        self.remaining_input.split_off_first().copied()
     }
 
     /// Reads a big-endian unsigned integer that is `bytes` bytes long.
     fn read_uint(&mut self, bytes: usize) -> Option<usize> {
         Some(
-            self.remaining
+            self.remaining_input
                 .split_off(..bytes)?
                 .iter()
                 .fold(0, |number, byte| number << 8 | usize::from(*byte)),
@@ -218,29 +222,29 @@ impl<'a> StreamParser<'a> {
 
     fn read_length_prefixed(&mut self, length_bytes: usize) -> Option<&'a [u8]> {
         let length = self.read_uint(length_bytes)?;
-        self.remaining.split_off(..length)
+        self.remaining_input.split_off(..length)
     }
 
-    fn resolve_handle(&self, value: JavaValue) -> Option<&HandleTarget<'a>> {
-        if let JavaValue::Handle(handle) = value { self.handles.get(handle) } else { None }
+    fn resolve_handle(&self, value: JavaValue) -> Option<&StreamObject<'a>> {
+        if let JavaValue::ObjectHandle(handle) = value { self.objects_by_handle.get(handle) } else { None }
     }
 
     fn resolve_text(&self, value: JavaValue) -> Option<&'a [u8]> {
-        if let HandleTarget::Text(text) = self.resolve_handle(value)? { Some(text) } else { None }
+        if let StreamObject::Text(text) = self.resolve_handle(value)? { Some(text) } else { None }
     }
 
     fn find_field(&self, object: JavaValue, name: &str) -> Option<JavaValue> {
-        let HandleTarget::Object { fields, .. } = self.resolve_handle(object)? else { return None };
+        let StreamObject::Instance { fields, .. } = self.resolve_handle(object)? else { return None };
         // Search from the end, so that a subclass's field hides a superclass's field of the same name.
         fields.iter().rfind(|(field_name, _)| *field_name == name.as_bytes()).map(|(_, value)| *value)
     }
 
-    fn user_name(&self, user: JavaValue) -> Option<String> {
+    fn find_user_name(&self, user: JavaValue) -> Option<String> {
         let saml_name =
-            || self.find_field(user, SAML_INDEXES_FIELD).and(self.find_field(user, SAML_NAME_FIELD));
+            || self.find_field(user, SAML_SESSION_INDEXES_FIELD).and(self.find_field(user, SAML_NAME_FIELD));
         let name = self
             .find_field(user, USERNAME_FIELD)
-            .or_else(|| self.oauth_user_name(user))
+            .or_else(|| self.find_oauth_user_name(user))
             .or_else(saml_name)
             .unwrap_or(user);
         // A boxed `Integer` or `Long` stores its number in the `value` field.
@@ -250,11 +254,11 @@ impl<'a> StreamParser<'a> {
         }
     }
 
-    fn oauth_user_name(&self, user: JavaValue) -> Option<JavaValue> {
+    fn find_oauth_user_name(&self, user: JavaValue) -> Option<JavaValue> {
         let key = self.resolve_text(self.find_field(user, OAUTH_NAME_KEY_FIELD)?)?;
         let map = self.find_field(user, OAUTH_ATTRIBUTES_FIELD)?;
         // `Collections.unmodifiableMap` stores the wrapped map in the field `m`.
-        let HandleTarget::Object { custom_values, .. } =
+        let StreamObject::Instance { custom_values, .. } =
             self.resolve_handle(self.find_field(map, "m").unwrap_or(map))?
         else {
             return None;

@@ -25,36 +25,38 @@ const OAUTH_NAME_KEY_FIELD: &str = "nameAttributeKey";
 /// The field that contains the name of a Spring Security SAML 2 user. It is used only if the object also has
 /// `SAML_SESSION_INDEXES_FIELD`, because in other objects `name` may not identify a user uniquely.
 const SAML_NAME_FIELD: &str = "name";
-const SAML_INDEXES_FIELD: &str = "sessionIndexes";
+const SAML_SESSION_INDEXES_FIELD: &str = "sessionIndexes";
 
 /// Extracts the user name from the value of a hash field. If `path` is empty and the value is not a
 /// serialized Java object, the whole value is the name. Otherwise, the value is parsed by
 /// [`extract_principal_from_value`].
-pub(super) fn principal_in_hash_field(bytes: &[u8], path: &[String]) -> Option<String> {
-    if path.is_empty() && !bytes.starts_with(java::MAGIC) {
+pub(super) fn extract_principal_from_hash_field(bytes: &[u8], path: &[String]) -> Option<String> {
+    if path.is_empty() && !bytes.starts_with(java::STREAM_HEADER) {
         String::from_utf8(bytes.into()).ok()
     } else {
-        principal_in_value(bytes, path)
+        extract_principal_from_value(bytes, path)
     }
 }
 
 /// Extracts the user name at `path` in a serialized value. Returns an empty string if there is no user, and
 /// `None` if the value cannot be parsed.
-pub(super) fn principal_in_value(bytes: &[u8], path: &[String]) -> Option<String> {
+pub(super) fn extract_principal_from_value(bytes: &[u8], path: &[String]) -> Option<String> {
     match path {
         // Spring Session removes an attribute by writing an empty value.
         _ if bytes.is_empty() => Some(String::new()),
-        _ if bytes.starts_with(java::MAGIC) => java::extract_principal(bytes, path),
-        [key] if bytes.starts_with(pickle::MAGIC) => pickle::extract_principal(bytes, key),
+        _ if bytes.starts_with(java::STREAM_HEADER) => java::extract_principal(bytes, path),
+        [key] if bytes.starts_with(pickle::PICKLE_HEADER) => pickle::extract_principal(bytes, key),
         _ if !may_be_json(bytes) => None,
-        _ => Some(principal_in_json(&serde_json::from_slice(bytes).ok()?, path).unwrap_or_default()),
+        _ => {
+            Some(extract_principal_from_json(&serde_json::from_slice(bytes).ok()?, path).unwrap_or_default())
+        }
     }
 }
 
-fn principal_in_json(document: &Value, path: &[String]) -> Option<String> {
+fn extract_principal_from_json(document: &Value, path: &[String]) -> Option<String> {
     let user = path.iter().try_fold(document, |value, name| value.get(name))?;
     let oauth_name = || user.get(OAUTH_ATTRIBUTES_FIELD)?.get(user.get(OAUTH_NAME_KEY_FIELD)?.as_str()?);
-    let saml_name = || user.get(SAML_INDEXES_FIELD).and(user.get(SAML_NAME_FIELD));
+    let saml_name = || user.get(SAML_SESSION_INDEXES_FIELD).and(user.get(SAML_NAME_FIELD));
     match user.get(USERNAME_FIELD).or_else(oauth_name).or_else(saml_name).unwrap_or(user) {
         Value::String(name) => Some(name.clone()),
         Value::Number(number) => Some(number.to_string()),

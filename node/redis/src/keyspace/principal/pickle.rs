@@ -6,18 +6,18 @@
 use std::collections::BTreeMap;
 
 /// The `PROTO` opcode, which starts every pickle of protocol 2 or later.
-pub(super) const MAGIC: &[u8] = &[0x80];
+pub(super) const PICKLE_HEADER: &[u8] = &[0x80];
 
 /// The maximum number of pickle opcodes to process. Each opcode takes at least one byte, so this is enough
 /// for the largest possible session value (1 MiB).
-const OPCODES_MAX: usize = 1 << 20;
+const OPCODES_PER_PICKLE_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq)]
 enum StackItem<'a> {
     Text(&'a [u8]),
     Number(i32),
-    Mark,
-    Other,
+    MarkOpcode,
+    IgnoredValue,
 }
 
 /// Extracts the user name from a pickled Python dictionary, where it is the string or integer under `key`.
@@ -25,9 +25,9 @@ enum StackItem<'a> {
 pub(super) fn extract_principal(mut rest: &[u8], key: &str) -> Option<String> {
     let mut stack = Vec::new();
     let mut memo = BTreeMap::new();
-    let mut principal = StackItem::Other;
+    let mut principal = StackItem::IgnoredValue;
     let rest = &mut rest;
-    for _ in 0..OPCODES_MAX {
+    for _ in 0..OPCODES_PER_PICKLE_MAX {
         let opcode = *rest.split_off_first()?;
         match opcode {
             // PROTO, FRAME
@@ -57,11 +57,11 @@ pub(super) fn extract_principal(mut rest: &[u8], key: &str) -> Option<String> {
                 return match principal {
                     StackItem::Text(text) => String::from_utf8(text.to_vec()).ok(),
                     StackItem::Number(number) => Some(number.to_string()),
-                    StackItem::Mark | StackItem::Other => Some(String::new()),
+                    StackItem::MarkOpcode | StackItem::IgnoredValue => Some(String::new()),
                 };
             }
             _ => {
-                let item = read_item(opcode, rest, &mut stack)?;
+                let item = execute_push_opcode(opcode, rest, &mut stack)?;
                 stack.push(item);
             }
         }
@@ -71,10 +71,14 @@ pub(super) fn extract_principal(mut rest: &[u8], key: &str) -> Option<String> {
 
 /// Executes a pickle opcode that creates one value, and returns that value for the caller to push. Consumes
 /// the opcode's argument from `rest`, or its operands from `stack`.
-fn read_item<'a>(opcode: u8, rest: &mut &'a [u8], stack: &mut Vec<StackItem<'a>>) -> Option<StackItem<'a>> {
-    let other = Some(StackItem::Other);
+fn execute_push_opcode<'a>(
+    opcode: u8,
+    rest: &mut &'a [u8],
+    stack: &mut Vec<StackItem<'a>>,
+) -> Option<StackItem<'a>> {
+    let other = Some(StackItem::IgnoredValue);
     match opcode {
-        b'(' => Some(StackItem::Mark),
+        b'(' => Some(StackItem::MarkOpcode),
         // SHORT_BINUNICODE, BINUNICODE
         0x8c => read_length_prefixed(rest, 1).map(StackItem::Text),
         b'X' => read_length_prefixed(rest, 4).map(StackItem::Text),
@@ -124,6 +128,6 @@ fn pop_items<'a>(stack: &mut Vec<StackItem<'a>>, count: usize) -> Option<Vec<Sta
 /// Pops the stack down to and including the item that the latest `MARK` opcode pushed. Returns the items that
 /// were above that mark.
 fn pop_to_mark<'a>(stack: &mut Vec<StackItem<'a>>) -> Option<Vec<StackItem<'a>>> {
-    let mark = stack.iter().rposition(|item| *item == StackItem::Mark)?;
+    let mark = stack.iter().rposition(|item| *item == StackItem::MarkOpcode)?;
     Some(stack.drain(mark..).skip(1).collect())
 }

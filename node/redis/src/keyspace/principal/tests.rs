@@ -1,7 +1,7 @@
 //! Tests for extracting the user name from Django and Spring sessions.
 
 use proptest::prelude::*;
-use sojourn_service::service::keys::VALUE_ATTRIBUTE;
+use sojourn_service::service::keys::STRING_VALUE_ATTRIBUTE;
 
 use super::*;
 use crate::rules::KeyRules;
@@ -10,7 +10,7 @@ use crate::rules::KeyRules;
 type SessionLocation = (&'static str, &'static str);
 
 const DJANGO: SessionLocation =
-    (":1:django.contrib.sessions.cache0123456789abcdefghijklmnopqrstuv", VALUE_ATTRIBUTE);
+    (":1:django.contrib.sessions.cache0123456789abcdefghijklmnopqrstuv", STRING_VALUE_ATTRIBUTE);
 const SPRING: SessionLocation =
     ("spring:session:sessions:0b5b0a3e-3a0c-4f0b-9e0a-6d1c1c1c1c1c", "sessionAttr:SPRING_SECURITY_CONTEXT");
 const SPRING_CUSTOM_NAMESPACE: SessionLocation =
@@ -31,12 +31,12 @@ const SAMPLES: [(SessionLocation, &[u8], &str); 10] = [
 
 fn extract_user((key, attribute): SessionLocation, value: &[u8]) -> Option<String> {
     let rules = KeyRules::new(&[]);
-    let is_string = attribute == VALUE_ATTRIBUTE;
+    let is_string = attribute == STRING_VALUE_ATTRIBUTE;
     let path = rules.principal_path(key.as_bytes(), is_string.then_some(value));
     if is_string {
-        return principal_in_value(value, path);
+        return extract_principal_from_value(value, path);
     }
-    principal_in_hash_field(value, path.strip_prefix(&[attribute.to_owned()])?)
+    extract_principal_from_hash_field(value, path.strip_prefix(&[attribute.to_owned()])?)
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn extracts_user_and_rejects_truncated_values() {
 
 #[test]
 fn deep_nesting_does_not_overflow_stack() {
-    assert_eq!(extract_user(SPRING, &[java::MAGIC, &[0x73; 500_000]].concat()), None);
+    assert_eq!(extract_user(SPRING, &[java::STREAM_HEADER, &[0x73; 500_000]].concat()), None);
     assert_eq!(
         extract_user(DJANGO, &[&b"\x80\x05N"[..], &[0x85; 500_000], b"."].concat()).as_deref(),
         Some("")

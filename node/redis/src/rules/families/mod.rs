@@ -8,22 +8,22 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::id_format::{contains, is_base64url, is_uuid};
+use super::id_format::{contains_subslice, is_base64url, is_uuid};
 
 /// The maximum number of key families that are counted at the same time. A key family is a group of keys with
 /// the same prefix, each followed by a generated ID.
-const TRACKED_FAMILIES_MAX: usize = 64;
+const TRACKED_KEY_FAMILIES_MAX: usize = 64;
 /// The maximum number of key prefixes that the metrics report as probable sessions without a logout rule.
-const REPORTED_FAMILIES_MAX: usize = 8;
+const REPORTED_KEY_FAMILIES_MAX: usize = 8;
 /// The minimum number of keys that must have been created with a prefix before the metrics report that
 /// prefix.
-const REPORTED_KEYS_MIN: u64 = 100;
+const KEYS_PER_REPORTED_FAMILY_MIN: u64 = 100;
 /// A key prefix is reported only if it accounts for at least one in this many counted keys. This filters out
 /// false prefixes, which arise when the start of a random ID happens to look like a word.
-const REPORTED_SHARE_DIVISOR: u64 = 1000;
-const PREFIX_LEN_MAX: usize = 64;
-const ID_LEN_MIN: usize = 16;
-const ID_LEN_MAX: usize = 256;
+const REPORT_THRESHOLD_ONE_IN_N_KEYS: u64 = 1000;
+const KEY_PREFIX_LEN_MAX: usize = 64;
+const GENERATED_ID_LEN_MIN: usize = 16;
+const GENERATED_ID_LEN_MAX: usize = 256;
 /// Words in a prefix which indicate that a key is not a session, even though it ends with a generated ID.
 const NON_SESSION_WORDS: [&[u8]; 6] = [b"lock", b"mutex", b"limit", b"throttle", b":expires:", b":index:"];
 
@@ -32,24 +32,24 @@ const NON_SESSION_WORDS: [&[u8]; 6] = [b"lock", b"mutex", b"limit", b"throttle",
 /// bounds beyond that.
 #[derive(Debug, Default)]
 pub(crate) struct KeyFamilyCounter {
-    counts: BTreeMap<String, u64>,
-    total_keys: u64,
+    key_count_by_prefix: BTreeMap<String, u64>,
+    total_key_count: u64,
 }
 
 impl KeyFamilyCounter {
     /// Counts a newly created key under its prefix, if its name looks like that of a session. The caller
     /// passes only keys that no logout rule protects against stale writes.
-    pub(crate) fn record(&mut self, name: &[u8]) {
-        let Some(prefix) = session_prefix(name) else { return };
-        self.total_keys += 1;
-        if let Some(count) = self.counts.get_mut(prefix) {
+    pub(crate) fn record_created_key(&mut self, name: &[u8]) {
+        let Some(prefix) = prefix_of_session_like_key(name) else { return };
+        self.total_key_count += 1;
+        if let Some(count) = self.key_count_by_prefix.get_mut(prefix) {
             *count += 1;
-        } else if self.counts.len() < TRACKED_FAMILIES_MAX {
-            self.counts.insert(prefix.to_owned(), 1);
+        } else if self.key_count_by_prefix.len() < TRACKED_KEY_FAMILIES_MAX {
+            self.key_count_by_prefix.insert(prefix.to_owned(), 1);
         } else {
             // The table is full, so decrement every count instead (Misra-Gries). Rare prefixes drop out, and
             // frequent ones remain.
-            self.counts.retain(|_, count| {
+            self.key_count_by_prefix.retain(|_, count| {
                 *count -= 1;
                 *count > 0
             });
@@ -59,39 +59,40 @@ impl KeyFamilyCounter {
     /// Returns the most common key prefixes with their key counts, in descending order of count. The prefix
     /// is empty for keys that consist only of an ID.
     pub(crate) fn largest_families(&self) -> Vec<(String, u64)> {
-        let threshold = REPORTED_KEYS_MIN.max(self.total_keys / REPORTED_SHARE_DIVISOR);
-        let large = self.counts.iter().filter(|(_, count)| **count >= threshold);
+        let threshold =
+            KEYS_PER_REPORTED_FAMILY_MIN.max(self.total_key_count / REPORT_THRESHOLD_ONE_IN_N_KEYS);
+        let large = self.key_count_by_prefix.iter().filter(|(_, count)| **count >= threshold);
         let mut families: Vec<_> = large.map(|(prefix, count)| (prefix.clone(), *count)).collect();
         families.sort_by_key(|(_, count)| Reverse(*count));
-        families.truncate(REPORTED_FAMILIES_MAX);
+        families.truncate(REPORTED_KEY_FAMILIES_MAX);
         families
     }
 }
 
 /// Returns the prefix before the key's ID, if the key looks like a session. Such a key ends with a generated
 /// ID, contains no other ID, and has no word that suggests another use.
-fn session_prefix(name: &[u8]) -> Option<&str> {
-    if name.len() > PREFIX_LEN_MAX + ID_LEN_MAX {
+fn prefix_of_session_like_key(name: &[u8]) -> Option<&str> {
+    if name.len() > KEY_PREFIX_LEN_MAX + GENERATED_ID_LEN_MAX {
         return None;
     }
     let mut segments = name.rsplit(|byte| !is_base64url(byte));
     let id = strip_leading_words(segments.next()?);
     let prefix = &name[..name.len() - id.len()];
-    let is_family = id.len() >= ID_LEN_MIN
-        && prefix.len() <= PREFIX_LEN_MAX
+    let is_family = id.len() >= GENERATED_ID_LEN_MIN
+        && prefix.len() <= KEY_PREFIX_LEN_MAX
         && prefix.iter().all(u8::is_ascii_graphic)
-        && segments.all(|segment| strip_leading_words(segment).len() < ID_LEN_MIN)
+        && segments.all(|segment| strip_leading_words(segment).len() < GENERATED_ID_LEN_MIN)
         && !has_non_session_word(prefix, id);
     std::str::from_utf8(prefix).ok().filter(|_| is_family)
 }
 
 fn has_non_session_word(prefix: &[u8], id: &[u8]) -> bool {
-    let mut buffer = [0; PREFIX_LEN_MAX];
+    let mut buffer = [0; KEY_PREFIX_LEN_MAX];
     let lowercase = &mut buffer[..prefix.len()];
     lowercase.copy_from_slice(prefix);
     lowercase.make_ascii_lowercase();
     let has_lock_suffix = id.last_chunk::<4>().is_some_and(|end| end.eq_ignore_ascii_case(b"lock"));
-    has_lock_suffix || NON_SESSION_WORDS.iter().any(|word| contains(lowercase, word))
+    has_lock_suffix || NON_SESSION_WORDS.iter().any(|word| contains_subslice(lowercase, word))
 }
 
 /// Removes leading words, such as `_oauth2_proxy-`, from part of a key name, which leaves the generated ID.
@@ -100,7 +101,7 @@ fn strip_leading_words(mut segment: &[u8]) -> &[u8] {
     while !is_uuid(segment) {
         let separator = segment.iter().skip(1).position(|byte| matches!(byte, b'_' | b'-'));
         let Some((word, rest)) = separator.map(|index| segment.split_at(index + 1)) else { break };
-        if !is_word(word.strip_prefix(b"_").unwrap_or(word)) {
+        if !looks_like_word(word.strip_prefix(b"_").unwrap_or(word)) {
             break;
         }
         segment = &rest[1..];
@@ -110,7 +111,7 @@ fn strip_leading_words(mut segment: &[u8]) -> &[u8] {
 
 /// Returns whether `text` looks like a word instead of part of an ID. A word has at least two letters, is
 /// lowercase, uppercase or capitalized, may end with one digit, and is not a hexadecimal number.
-fn is_word(text: &[u8]) -> bool {
+fn looks_like_word(text: &[u8]) -> bool {
     let letters = match text {
         [letters @ .., b'0'..=b'9'] => letters,
         _ => text,

@@ -15,7 +15,7 @@ fn generate_id(seed: u64) -> String {
 
 fn record_keys(families: &mut KeyFamilyCounter, prefix: &str, keys: u64) {
     for number in 0..keys {
-        families.record(format!("{prefix}{number:032}").as_bytes());
+        families.record_created_key(format!("{prefix}{number:032}").as_bytes());
     }
 }
 
@@ -35,7 +35,11 @@ fn the_prefix_is_everything_before_the_id() {
         for id in
             [HEX_ID, "abcdefab-3a0c-4f0b-9e0a-6d1c1c1c1c1c", "x7Q-k_ZpL0aa-9RtY_3mNw2B", "0123456789abcdef"]
         {
-            assert_eq!(session_prefix(format!("{prefix}{id}").as_bytes()), Some(prefix), "{prefix}{id}");
+            assert_eq!(
+                prefix_of_session_like_key(format!("{prefix}{id}").as_bytes()),
+                Some(prefix),
+                "{prefix}{id}"
+            );
         }
     }
 }
@@ -56,15 +60,15 @@ fn locks_and_other_keys_belong_to_no_family() {
         format!("{}{HEX_ID}", "long:".repeat(13)),
     ];
     for name in names {
-        assert_eq!(session_prefix(name.as_bytes()), None, "{name}");
+        assert_eq!(prefix_of_session_like_key(name.as_bytes()), None, "{name}");
     }
 }
 
 #[test]
 fn only_large_families_are_reported_largest_first() {
     let mut families = KeyFamilyCounter::default();
-    record_keys(&mut families, "small:", REPORTED_KEYS_MIN - 1);
-    record_keys(&mut families, "large:", REPORTED_KEYS_MIN);
+    record_keys(&mut families, "small:", KEYS_PER_REPORTED_FAMILY_MIN - 1);
+    record_keys(&mut families, "large:", KEYS_PER_REPORTED_FAMILY_MIN);
     record_keys(&mut families, "vast:", 500);
     assert_eq!(families.largest_families(), [("vast:".to_owned(), 500), ("large:".to_owned(), 100)]);
 }
@@ -73,7 +77,7 @@ fn only_large_families_are_reported_largest_first() {
 fn no_part_of_an_id_is_reported() {
     let mut families = KeyFamilyCounter::default();
     for seed in 0..50_000 {
-        families.record(format!("app:{}", generate_id(seed)).as_bytes());
+        families.record_created_key(format!("app:{}", generate_id(seed)).as_bytes());
     }
     let largest = families.largest_families();
     assert!(matches!(&largest[..], [(prefix, 48_000..)] if prefix == "app:"), "{largest:?}");
@@ -85,7 +89,7 @@ fn finds_large_family_among_many_small_ones_in_bounded_memory() {
     for tenant in 0..5000 {
         record_keys(&mut families, &format!("tenant:{tenant}:"), 1);
         record_keys(&mut families, "login:", 1);
-        assert!(families.counts.len() <= TRACKED_FAMILIES_MAX);
+        assert!(families.key_count_by_prefix.len() <= TRACKED_KEY_FAMILIES_MAX);
     }
     let largest = families.largest_families();
     assert!(matches!(&largest[..], [(prefix, 4800..=5000)] if prefix == "login:"), "{largest:?}");

@@ -6,9 +6,9 @@ use std::ops::{BitAnd, BitOr, BitXor, Not};
 
 use mlua::{Lua, Table};
 
-use super::{Arguments, define_function};
+use super::{LuaArguments, define_function};
 
-pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
+pub(super) fn create_bit_library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let unary = |name, operation: fn(i32) -> i32| {
         define_function(lua, &library, name, move |_, arguments| i32_argument(arguments, 1).map(operation))
@@ -49,6 +49,6 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
 }
 
 /// Returns the argument at `position`, rounded to the nearest integer and truncated to its low 32 bits.
-fn i32_argument(arguments: &Arguments<'_>, position: usize) -> mlua::Result<i32> {
-    Ok(arguments.number(position)?.round_ties_even() as i64 as i32)
+fn i32_argument(arguments: &LuaArguments<'_>, position: usize) -> mlua::Result<i32> {
+    Ok(arguments.number_at(position)?.round_ties_even() as i64 as i32)
 }

@@ -7,54 +7,55 @@ use std::fmt;
 use mlua::{Lua, Table, Value};
 use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 
-use super::{array_shape, check_buffer_size, define_function};
-use crate::script::errors::error_with_position;
+use super::{array_max_index_and_count, check_buffer_size, define_function};
+use crate::script::errors::error_with_script_line;
 use crate::script::limits;
 use crate::script::number::format_significant_digits;
 use crate::script::values::as_number;
 
 /// The maximum nesting depth that `cjson.encode` accepts. It matches the limit that `serde_json` applies when
 /// decoding.
-const DEPTH_MAX: usize = 127;
+const JSON_NESTING_DEPTH_MAX: usize = 127;
 const SIGNIFICANT_DIGITS: usize = 14;
 /// The length up to which `cjson.encode` accepts an array with any number of missing elements. In a longer
 /// array, at least half of the elements must be present.
-const SPARSE_LENGTH_MAX: usize = 10;
+const SPARSE_ARRAY_LEN_MAX: usize = 10;
 
-pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
+pub(super) fn create_cjson_library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table_from([("null", Value::NULL)])?;
     define_function(lua, &library, "encode", |lua, arguments| {
         if arguments.count() != 1 {
             return Err(arguments.bad_argument_error(1, "expected 1 argument"));
         }
-        let mut encoder = Encoder { lua, out: Vec::new() };
-        encoder.encode_value(&arguments.value(1), 0)?;
-        lua.create_string(encoder.out)
+        let mut encoder = JsonEncoder { lua, output: Vec::new() };
+        encoder.encode_value(&arguments.value_at(1), 0)?;
+        lua.create_string(encoder.output)
     })?;
     define_function(lua, &library, "decode", |lua, arguments| {
         if arguments.count() != 1 {
             return Err(arguments.bad_argument_error(1, "expected 1 argument"));
         }
-        let text = arguments.string(1)?.as_bytes();
+        let text = arguments.string_at(1)?.as_bytes();
         let mut parser = serde_json::Deserializer::from_slice(&text);
-        let decoded = Decoder(lua).deserialize(&mut parser).and_then(|value| parser.end().map(|()| value));
-        decoded.map_err(|error| error_with_position(lua, error))
+        let decoded =
+            JsonDecoder(lua).deserialize(&mut parser).and_then(|value| parser.end().map(|()| value));
+        decoded.map_err(|error| error_with_script_line(lua, error))
     })?;
     Ok(library)
 }
 
-struct Encoder<'a> {
+struct JsonEncoder<'a> {
     lua: &'a Lua,
-    out: Vec<u8>,
+    output: Vec<u8>,
 }
 
-impl Encoder<'_> {
+impl JsonEncoder<'_> {
     fn encode_value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
-        limits::check(self.lua)?;
+        limits::check_limits(self.lua)?;
         match value {
-            Value::Nil | Value::LightUserData(_) => self.out.extend(b"null"),
-            Value::Boolean(true) => self.out.extend(b"true"),
-            Value::Boolean(false) => self.out.extend(b"false"),
+            Value::Nil | Value::LightUserData(_) => self.output.extend(b"null"),
+            Value::Boolean(true) => self.output.extend(b"true"),
+            Value::Boolean(false) => self.output.extend(b"false"),
             Value::String(text) => self.encode_string(&text.as_bytes())?,
             Value::Table(table) => self.encode_table(table, depth + 1)?,
             other => match as_number(other) {
@@ -62,103 +63,103 @@ impl Encoder<'_> {
                 None => return Err(self.cannot_serialize_error(other.type_name(), "type not supported")),
             },
         }
-        check_buffer_size(self.lua, self.out.len())
+        check_buffer_size(self.lua, self.output.len())
     }
 
     fn encode_number(&mut self, number: f64) -> mlua::Result<()> {
         if !number.is_finite() {
             return Err(self.cannot_serialize_error("number", "must not be NaN or Inf"));
         }
-        self.out.extend(format_significant_digits(number, SIGNIFICANT_DIGITS).bytes());
+        self.output.extend(format_significant_digits(number, SIGNIFICANT_DIGITS).bytes());
         Ok(())
     }
 
     fn encode_string(&mut self, bytes: &[u8]) -> mlua::Result<()> {
-        self.out.push(b'"');
+        self.output.push(b'"');
         for &byte in bytes {
             match byte {
-                b'"' | b'\\' | b'/' => self.out.extend([b'\\', byte]),
-                0x08 => self.out.extend(br"\b"),
-                b'\t' => self.out.extend(br"\t"),
-                b'\n' => self.out.extend(br"\n"),
-                0x0C => self.out.extend(br"\f"),
-                b'\r' => self.out.extend(br"\r"),
-                ..0x20 | 0x7F => self.out.extend(format!(r"\u{byte:04x}").bytes()),
-                _ => self.out.push(byte),
+                b'"' | b'\\' | b'/' => self.output.extend([b'\\', byte]),
+                0x08 => self.output.extend(br"\b"),
+                b'\t' => self.output.extend(br"\t"),
+                b'\n' => self.output.extend(br"\n"),
+                0x0C => self.output.extend(br"\f"),
+                b'\r' => self.output.extend(br"\r"),
+                ..0x20 | 0x7F => self.output.extend(format!(r"\u{byte:04x}").bytes()),
+                _ => self.output.push(byte),
             }
-            check_buffer_size(self.lua, self.out.len())?;
+            check_buffer_size(self.lua, self.output.len())?;
         }
-        self.out.push(b'"');
+        self.output.push(b'"');
         Ok(())
     }
 
     fn encode_table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
-        if depth > DEPTH_MAX {
-            return Err(error_with_position(
+        if depth > JSON_NESTING_DEPTH_MAX {
+            return Err(error_with_script_line(
                 self.lua,
                 format!("Cannot serialise, excessive nesting ({depth})"),
             ));
         }
-        match array_shape(self.lua, table)? {
+        match array_max_index_and_count(self.lua, table)? {
             None | Some((0, _)) => self.encode_object(table, depth),
-            Some((length, count)) if length > SPARSE_LENGTH_MAX.max(2 * count) => {
+            Some((length, count)) if length > SPARSE_ARRAY_LEN_MAX.max(2 * count) => {
                 Err(self.cannot_serialize_error("table", "excessively sparse array"))
             }
             Some((length, _)) => {
                 for index in 1..=length {
-                    self.out.push(if index == 1 { b'[' } else { b',' });
+                    self.output.push(if index == 1 { b'[' } else { b',' });
                     self.encode_value(&table.raw_get(index)?, depth)?;
                 }
-                self.out.push(b']');
+                self.output.push(b']');
                 Ok(())
             }
         }
     }
 
     fn encode_object(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
-        self.out.push(b'{');
+        self.output.push(b'{');
         for (index, entry) in table.pairs::<Value, Value>().enumerate() {
             let (name, value) = entry?;
             if index > 0 {
-                self.out.push(b',');
+                self.output.push(b',');
             }
             if let Value::String(name) = &name {
                 self.encode_string(&name.as_bytes())?;
             } else if let Some(number) = as_number(&name) {
-                self.out.push(b'"');
+                self.output.push(b'"');
                 self.encode_number(number)?;
-                self.out.push(b'"');
+                self.output.push(b'"');
             } else {
                 return Err(
                     self.cannot_serialize_error(name.type_name(), "table key must be a number or string")
                 );
             }
-            self.out.push(b':');
+            self.output.push(b':');
             self.encode_value(&value, depth)?;
         }
-        self.out.push(b'}');
+        self.output.push(b'}');
         Ok(())
     }
 
     fn cannot_serialize_error(&self, type_name: &str, reason: &str) -> mlua::Error {
-        error_with_position(self.lua, format!("Cannot serialise {type_name}: {reason}"))
+        error_with_script_line(self.lua, format!("Cannot serialise {type_name}: {reason}"))
     }
 }
 
 /// Decodes JSON directly into Lua values, so that Lua's memory limit applies to the result.
 #[derive(Clone, Copy)]
-struct Decoder<'a>(&'a Lua);
+struct JsonDecoder<'a>(&'a Lua);
 
-impl<'de> DeserializeSeed<'de> for Decoder<'_> {
+impl<'de> DeserializeSeed<'de> for JsonDecoder<'_> {
     type Value = Value;
 
     fn deserialize<D: de::Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
-        limits::check(self.0).map_err(de::Error::custom)?;
+        limits::check_limits(self.0).map_err(de::Error::custom)?;
         parser.deserialize_any(self)
     }
 }
 
-impl<'de> Visitor<'de> for Decoder<'_> {
+impl<'de> Visitor<'de> for JsonDecoder<'_> {
     type Value = Value;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -5,16 +5,16 @@
 use mlua::{Lua, MultiValue, Table, Value};
 use rmp::{Marker, decode, encode};
 
-use super::{RESULTS_MAX, array_shape, check_buffer_size, define_function};
-use crate::script::errors::error_with_position;
+use super::{RETURN_VALUES_MAX, array_max_index_and_count, check_buffer_size, define_function};
+use crate::script::errors::error_with_script_line;
 use crate::script::limits;
 
 /// The maximum nesting depth for encoding. As in Redis, deeper tables are encoded as nil.
-const ENCODED_DEPTH_MAX: usize = 16;
-const DECODED_DEPTH_MAX: usize = 128;
+const ENCODE_NESTING_DEPTH_MAX: usize = 16;
+const DECODE_NESTING_DEPTH_MAX: usize = 128;
 const TRUNCATED_INPUT_ERROR: &str = "Missing bytes in input.";
 
-pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
+pub(super) fn create_cmsgpack_library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     define_function(lua, &library, "pack", |lua, arguments| {
         if arguments.count() == 0 {
@@ -22,17 +22,17 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
         }
         let mut out = Vec::new();
         for position in 1..=arguments.count() {
-            pack(lua, &arguments.value(position), 0, &mut out)?;
+            pack_value(lua, &arguments.value_at(position), 0, &mut out)?;
         }
         lua.create_string(out)
     })?;
     define_function(lua, &library, "unpack", |lua, arguments| {
-        let input = arguments.string(1)?.as_bytes();
-        let mut decoder = Decoder { lua, input: &input };
+        let input = arguments.string_at(1)?.as_bytes();
+        let mut decoder = MessagePackDecoder { lua, remaining_input: &input };
         let mut values = MultiValue::new();
-        while !decoder.input.is_empty() {
-            if values.len() == RESULTS_MAX {
-                return Err(error_with_position(lua, "too many results to unpack"));
+        while !decoder.remaining_input.is_empty() {
+            if values.len() == RETURN_VALUES_MAX {
+                return Err(error_with_script_line(lua, "too many results to unpack"));
             }
             values.push_back(decoder.decode_value(0)?);
         }
@@ -43,8 +43,8 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
 
 /// Appends the MessagePack encoding of `value` to `out`. Lengths always fit in a `u32`, because the script
 /// memory limit is far below 4 GiB.
-fn pack(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
-    limits::check(lua)?;
+fn pack_value(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
+    limits::check_limits(lua)?;
     match value {
         Value::Boolean(value) => encode::write_bool(out, *value)?,
         Value::Integer(number) => _ = encode::write_sint(out, *number).map_err(mlua::Error::external)?,
@@ -57,78 +57,82 @@ fn pack(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Resu
             encode::write_str_len(out, bytes.len() as u32).map_err(mlua::Error::external)?;
             out.extend_from_slice(&bytes);
         }
-        Value::Table(table) if depth < ENCODED_DEPTH_MAX => pack_table(lua, table, depth + 1, out)?,
+        Value::Table(table) if depth < ENCODE_NESTING_DEPTH_MAX => pack_table(lua, table, depth + 1, out)?,
         _ => encode::write_nil(out)?,
     }
     check_buffer_size(lua, out.len())
 }
 
 fn pack_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
-    if let Some((length, _)) = array_shape(lua, table)?.filter(|(length, count)| length == count) {
+    if let Some((length, _)) =
+        array_max_index_and_count(lua, table)?.filter(|(length, count)| length == count)
+    {
         encode::write_array_len(out, length as u32).map_err(mlua::Error::external)?;
-        return (1..=length).try_for_each(|index| pack(lua, &table.raw_get(index)?, depth, out));
+        return (1..=length).try_for_each(|index| pack_value(lua, &table.raw_get(index)?, depth, out));
     }
     let count = table.pairs::<Value, Value>().count();
     encode::write_map_len(out, count as u32).map_err(mlua::Error::external)?;
     table.pairs::<Value, Value>().try_for_each(|entry| {
         let (key, value) = entry?;
-        pack(lua, &key, depth, out)?;
-        pack(lua, &value, depth, out)
+        pack_value(lua, &key, depth, out)?;
+        pack_value(lua, &value, depth, out)
     })
 }
 
-struct Decoder<'a> {
+struct MessagePackDecoder<'a> {
     lua: &'a Lua,
-    input: &'a [u8],
+    remaining_input: &'a [u8],
 }
 
-impl<'a> Decoder<'a> {
+impl<'a> MessagePackDecoder<'a> {
     /// Applies the decoding function `read` to the remaining input, and reports any failure as truncated
     /// input. No other failure is possible, because the caller has already checked the value's MessagePack
     /// type.
-    fn read<T, E>(&mut self, read: impl FnOnce(&mut &'a [u8]) -> Result<T, E>) -> mlua::Result<T> {
-        read(&mut self.input).map_err(|_| error_with_position(self.lua, TRUNCATED_INPUT_ERROR))
+    fn read_input_with<T, E>(&mut self, read: impl FnOnce(&mut &'a [u8]) -> Result<T, E>) -> mlua::Result<T> {
+        read(&mut self.remaining_input).map_err(|_| error_with_script_line(self.lua, TRUNCATED_INPUT_ERROR))
     }
 
     fn decode_value(&mut self, depth: usize) -> mlua::Result<Value> {
-        limits::check(self.lua)?;
-        if depth > DECODED_DEPTH_MAX {
-            return Err(error_with_position(self.lua, "Input is nested too deeply."));
+        limits::check_limits(self.lua)?;
+        if depth > DECODE_NESTING_DEPTH_MAX {
+            return Err(error_with_script_line(self.lua, "Input is nested too deeply."));
         }
-        let marker =
-            self.input.first().ok_or_else(|| error_with_position(self.lua, TRUNCATED_INPUT_ERROR))?;
+        let marker = self
+            .remaining_input
+            .first()
+            .ok_or_else(|| error_with_script_line(self.lua, TRUNCATED_INPUT_ERROR))?;
         Ok(match Marker::from_u8(*marker) {
-            Marker::Null => self.read(decode::read_nil).map(|()| Value::Nil)?,
-            Marker::True | Marker::False => Value::Boolean(self.read(decode::read_bool)?),
+            Marker::Null => self.read_input_with(decode::read_nil).map(|()| Value::Nil)?,
+            Marker::True | Marker::False => Value::Boolean(self.read_input_with(decode::read_bool)?),
             Marker::FixPos(_) | Marker::U8 | Marker::U16 | Marker::U32 | Marker::U64 => {
-                Value::Number(self.read(decode::read_int::<u64, _>)? as f64)
+                Value::Number(self.read_input_with(decode::read_int::<u64, _>)? as f64)
             }
             Marker::FixNeg(_) | Marker::I8 | Marker::I16 | Marker::I32 | Marker::I64 => {
-                Value::Number(self.read(decode::read_int::<i64, _>)? as f64)
+                Value::Number(self.read_input_with(decode::read_int::<i64, _>)? as f64)
             }
-            Marker::F32 => Value::Number(self.read(decode::read_f32)?.into()),
-            Marker::F64 => Value::Number(self.read(decode::read_f64)?),
+            Marker::F32 => Value::Number(self.read_input_with(decode::read_f32)?.into()),
+            Marker::F64 => Value::Number(self.read_input_with(decode::read_f64)?),
             Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => {
-                let length = self.read(decode::read_str_len)? as usize;
-                let bytes = self.read(|input| input.split_off(..length).ok_or(()))?;
+                let length = self.read_input_with(decode::read_str_len)? as usize;
+                let bytes = self.read_input_with(|input| input.split_off(..length).ok_or(()))?;
                 Value::String(self.lua.create_string(bytes)?)
             }
             Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
                 let table = self.lua.create_table()?;
-                for index in 1..=self.read(decode::read_array_len)? {
+                for index in 1..=self.read_input_with(decode::read_array_len)? {
                     table.raw_set(index, self.decode_value(depth + 1)?)?;
                 }
                 Value::Table(table)
             }
             Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
                 let table = self.lua.create_table()?;
-                for _ in 0..self.read(decode::read_map_len)? {
+                for _ in 0..self.read_input_with(decode::read_map_len)? {
                     table.raw_set(self.decode_value(depth + 1)?, self.decode_value(depth + 1)?)?;
                 }
                 Value::Table(table)
             }
             // Redis supports neither the binary nor the extension types.
-            _ => return Err(error_with_position(self.lua, "Bad data format in input.")),
+            _ => return Err(error_with_script_line(self.lua, "Bad data format in input.")),
         })
     }
 }

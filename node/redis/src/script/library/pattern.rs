@@ -7,9 +7,9 @@
 
 use std::ops::Range;
 
-const CAPTURES_MAX: usize = 32;
+const CAPTURES_PER_PATTERN_MAX: usize = 32;
 /// The maximum recursion depth of the matcher, as in Lua 5.2 and later.
-const DEPTH_MAX: usize = 200;
+const RECURSION_DEPTH_MAX: usize = 200;
 const STEPS_PER_DEADLINE_CHECK: usize = 4_096;
 
 /// The result of matching a Lua pattern: the text index at which the match ends, or `None` if there is no
@@ -19,29 +19,29 @@ type MatchResult = Result<Option<usize>, &'static str>;
 #[derive(Clone)]
 pub(super) enum Capture {
     /// A capture whose closing parenthesis has not been reached yet, with its start index.
-    Open(usize),
+    Unclosed(usize),
     Position(usize),
     Text(Range<usize>),
 }
 
-pub(super) struct Matcher<'a> {
+pub(super) struct PatternMatcher<'a> {
     text: &'a [u8],
     pattern: &'a [u8],
     is_anchored: bool,
     pub(super) captures: Vec<Capture>,
-    depth: usize,
-    steps_since_check: usize,
-    has_time_left: &'a dyn Fn() -> bool,
+    recursion_depth: usize,
+    steps_since_deadline_check: usize,
+    has_time_left_callback: &'a dyn Fn() -> bool,
 }
 
-impl<'a> Matcher<'a> {
+impl<'a> PatternMatcher<'a> {
     /// Creates a matcher for `pattern` in `text`. If `may_anchor` is false, a leading `^` is an ordinary
     /// character instead of an anchor, as in Lua's `string.gmatch`.
     pub(super) fn new(
         text: &'a [u8],
         pattern: &'a [u8],
         may_anchor: bool,
-        has_time_left: &'a dyn Fn() -> bool,
+        has_time_left_callback: &'a dyn Fn() -> bool,
     ) -> Self {
         // Lua 5.1 treats a pattern as a C string, so it ends at the first zero byte.
         let pattern = &pattern[..memchr::memchr(0, pattern).unwrap_or(pattern.len())];
@@ -52,9 +52,9 @@ impl<'a> Matcher<'a> {
             pattern,
             is_anchored,
             captures: Vec::new(),
-            depth: 0,
-            steps_since_check: 0,
-            has_time_left,
+            recursion_depth: 0,
+            steps_since_deadline_check: 0,
+            has_time_left_callback,
         }
     }
 
@@ -63,11 +63,11 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns the first match that starts at index `from` or later.
-    pub(super) fn search(&mut self, from: usize) -> Result<Option<Range<usize>>, &'static str> {
+    pub(super) fn find_match_from(&mut self, from: usize) -> Result<Option<Range<usize>>, &'static str> {
         let starts = (from..=self.text.len()).take(if self.is_anchored { 1 } else { usize::MAX });
         for start in starts {
             self.captures.clear();
-            if let Some(end) = self.match_nested(start, 0)? {
+            if let Some(end) = self.match_rest_recursively(start, 0)? {
                 return Ok(Some(start..end));
             }
         }
@@ -76,11 +76,11 @@ impl<'a> Matcher<'a> {
 
     /// Records that the matcher has done `steps` more units of work. After every `STEPS_PER_DEADLINE_CHECK`
     /// steps, checks the script's deadline and fails if it has passed.
-    pub(super) fn charge_steps(&mut self, steps: usize) -> Result<(), &'static str> {
-        self.steps_since_check += steps;
-        if self.steps_since_check >= STEPS_PER_DEADLINE_CHECK {
-            self.steps_since_check = 0;
-            if !(self.has_time_left)() {
+    pub(super) fn count_steps_and_check_deadline(&mut self, steps: usize) -> Result<(), &'static str> {
+        self.steps_since_deadline_check += steps;
+        if self.steps_since_deadline_check >= STEPS_PER_DEADLINE_CHECK {
+            self.steps_since_deadline_check = 0;
+            if !(self.has_time_left_callback)() {
                 return Err("the pattern takes too long to match");
             }
         }
@@ -89,21 +89,21 @@ impl<'a> Matcher<'a> {
 
     /// Matches the rest of the pattern in a recursive call. Fails if the recursion would become deeper than
     /// `RECURSION_DEPTH_MAX`.
-    fn match_nested(&mut self, text_index: usize, pattern_index: usize) -> MatchResult {
-        if self.depth == DEPTH_MAX {
+    fn match_rest_recursively(&mut self, text_index: usize, pattern_index: usize) -> MatchResult {
+        if self.recursion_depth == RECURSION_DEPTH_MAX {
             return Err("pattern too complex");
         }
-        self.depth += 1;
-        let end = self.match_rest(text_index, pattern_index);
-        self.depth -= 1;
+        self.recursion_depth += 1;
+        let end = self.match_rest_of_pattern(text_index, pattern_index);
+        self.recursion_depth -= 1;
         end
     }
 
     /// Matches the pattern from `pattern_index` against the text from `text_index`, and returns the index at
     /// which the match ends.
-    fn match_rest(&mut self, mut text_index: usize, mut pattern_index: usize) -> MatchResult {
+    fn match_rest_of_pattern(&mut self, mut text_index: usize, mut pattern_index: usize) -> MatchResult {
         loop {
-            self.charge_steps(1)?;
+            self.count_steps_and_check_deadline(1)?;
             let advanced = match self.pattern[pattern_index..] {
                 [] => return Ok(Some(text_index)),
                 [b'$'] => return Ok((text_index == self.text.len()).then_some(text_index)),
@@ -111,7 +111,7 @@ impl<'a> Matcher<'a> {
                     return self.open_capture(Capture::Position(text_index), text_index, pattern_index + 2);
                 }
                 [b'(', ..] => {
-                    return self.open_capture(Capture::Open(text_index), text_index, pattern_index + 1);
+                    return self.open_capture(Capture::Unclosed(text_index), text_index, pattern_index + 1);
                 }
                 [b')', ..] => return self.close_capture(text_index, pattern_index + 1),
                 [b'%', b'b', open, close, ..] => {
@@ -126,7 +126,7 @@ impl<'a> Matcher<'a> {
                     self.match_backreference(text_index, digit)?.map(|end| (end, pattern_index + 2))
                 }
                 _ => {
-                    let class = self.parse_class(pattern_index)?;
+                    let class = self.parse_character_class(pattern_index)?;
                     let next = pattern_index + class.len();
                     match self.pattern.get(next) {
                         Some(b'*') => return self.match_greedy(text_index, class, 0, next + 1),
@@ -134,7 +134,7 @@ impl<'a> Matcher<'a> {
                         Some(b'-') => return self.match_lazy(text_index, class, next + 1),
                         Some(b'?') => {
                             if self.class_matches_at(class, text_index)?
-                                && let Some(end) = self.match_nested(text_index + 1, next + 1)?
+                                && let Some(end) = self.match_rest_recursively(text_index + 1, next + 1)?
                             {
                                 return Ok(Some(end));
                             }
@@ -150,7 +150,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns the character class that starts at `pattern_index`.
-    fn parse_class(&mut self, pattern_index: usize) -> Result<&'a [u8], &'static str> {
+    fn parse_character_class(&mut self, pattern_index: usize) -> Result<&'a [u8], &'static str> {
         let rest = &self.pattern[pattern_index..];
         let length = match rest {
             [b'%'] => return Err("malformed pattern (ends with '%')"),
@@ -168,13 +168,13 @@ impl<'a> Matcher<'a> {
             }
             _ => 1,
         };
-        self.charge_steps(length)?;
+        self.count_steps_and_check_deadline(length)?;
         Ok(&rest[..length])
     }
 
     fn class_matches_at(&mut self, class: &[u8], text_index: usize) -> Result<bool, &'static str> {
-        self.charge_steps(class.len())?;
-        Ok(self.text.get(text_index).is_some_and(|byte| is_in_class(class, *byte)))
+        self.count_steps_and_check_deadline(class.len())?;
+        Ok(self.text.get(text_index).is_some_and(|byte| is_in_character_class(class, *byte)))
     }
 
     fn match_greedy(
@@ -189,7 +189,7 @@ impl<'a> Matcher<'a> {
             end += 1;
         }
         for text_index in (text_index + count_min..=end).rev() {
-            if let Some(end) = self.match_nested(text_index, pattern_index)? {
+            if let Some(end) = self.match_rest_recursively(text_index, pattern_index)? {
                 return Ok(Some(end));
             }
         }
@@ -198,7 +198,7 @@ impl<'a> Matcher<'a> {
 
     fn match_lazy(&mut self, mut text_index: usize, class: &[u8], pattern_index: usize) -> MatchResult {
         loop {
-            let end = self.match_nested(text_index, pattern_index)?;
+            let end = self.match_rest_recursively(text_index, pattern_index)?;
             if end.is_some() || !self.class_matches_at(class, text_index)? {
                 return Ok(end);
             }
@@ -207,11 +207,11 @@ impl<'a> Matcher<'a> {
     }
 
     fn open_capture(&mut self, capture: Capture, text_index: usize, pattern_index: usize) -> MatchResult {
-        if self.captures.len() == CAPTURES_MAX {
+        if self.captures.len() == CAPTURES_PER_PATTERN_MAX {
             return Err("too many captures");
         }
         self.captures.push(capture);
-        let end = self.match_nested(text_index, pattern_index)?;
+        let end = self.match_rest_recursively(text_index, pattern_index)?;
         if end.is_none() {
             self.captures.pop();
         }
@@ -220,15 +220,15 @@ impl<'a> Matcher<'a> {
 
     fn close_capture(&mut self, text_index: usize, pattern_index: usize) -> MatchResult {
         let start_of = |(index, capture): (usize, &Capture)| match capture {
-            Capture::Open(start) => Some((index, *start)),
+            Capture::Unclosed(start) => Some((index, *start)),
             _ => None,
         };
         let (index, start) =
             self.captures.iter().enumerate().rev().find_map(start_of).ok_or("invalid pattern capture")?;
         self.captures[index] = Capture::Text(start..text_index);
-        let end = self.match_nested(text_index, pattern_index)?;
+        let end = self.match_rest_recursively(text_index, pattern_index)?;
         if end.is_none() {
-            self.captures[index] = Capture::Open(start);
+            self.captures[index] = Capture::Unclosed(start);
         }
         Ok(end)
     }
@@ -237,9 +237,9 @@ impl<'a> Matcher<'a> {
         let range = match digit.checked_sub(b'1').and_then(|index| self.captures.get(usize::from(index))) {
             Some(Capture::Text(range)) => range.clone(),
             Some(Capture::Position(_)) => return Ok(None),
-            Some(Capture::Open(_)) | None => return Err("invalid capture index"),
+            Some(Capture::Unclosed(_)) | None => return Err("invalid capture index"),
         };
-        self.charge_steps(range.len())?;
+        self.count_steps_and_check_deadline(range.len())?;
         let end = text_index + range.len();
         Ok(self.text[text_index..].starts_with(&self.text[range]).then_some(end))
     }
@@ -250,7 +250,7 @@ impl<'a> Matcher<'a> {
         }
         let mut depth = 1;
         for index in text_index + 1..self.text.len() {
-            self.charge_steps(1)?;
+            self.count_steps_and_check_deadline(1)?;
             let byte = self.text[index];
             depth += if byte == close { -1 } else { i32::from(byte == open) };
             if depth == 0 {
@@ -264,24 +264,24 @@ impl<'a> Matcher<'a> {
     /// and the previous byte is not. Positions outside the text count as zero bytes. On a match, returns the
     /// pattern index after the set.
     fn match_frontier(&mut self, text_index: usize, pattern_index: usize) -> MatchResult {
-        let set = self.parse_class(pattern_index)?;
-        let is_in_set = |byte: Option<&u8>| is_in_class(set, byte.copied().unwrap_or(0));
+        let set = self.parse_character_class(pattern_index)?;
+        let is_in_set = |byte: Option<&u8>| is_in_character_class(set, byte.copied().unwrap_or(0));
         Ok((!is_in_set(self.text[..text_index].last()) && is_in_set(self.text.get(text_index)))
             .then_some(pattern_index + set.len()))
     }
 }
 
-fn is_in_class(class: &[u8], byte: u8) -> bool {
+fn is_in_character_class(class: &[u8], byte: u8) -> bool {
     match class {
         [b'.'] => true,
         [b'%', name] => is_in_named_class(*name, byte),
-        [b'[', b'^', members @ .., b']'] => !is_in_set(members, byte),
-        [b'[', members @ .., b']'] => is_in_set(members, byte),
+        [b'[', b'^', members @ .., b']'] => !is_in_bracket_set(members, byte),
+        [b'[', members @ .., b']'] => is_in_bracket_set(members, byte),
         _ => class == [byte],
     }
 }
 
-fn is_in_set(mut members: &[u8], byte: u8) -> bool {
+fn is_in_bracket_set(mut members: &[u8], byte: u8) -> bool {
     loop {
         let (is_member, rest) = match members {
             [] => return false,

@@ -11,17 +11,17 @@ use mlua::{Lua, Table};
 use super::define_function;
 use crate::script::errors;
 
-const MULTIPLIER: u64 = 0x5_DEEC_E66D;
-const INCREMENT: u64 = 0xB;
-const STATE_MASK: u64 = (1 << 48) - 1;
-const SEED_LOW_BITS: u64 = 0x330E;
+const LRAND48_MULTIPLIER: u64 = 0x5_DEEC_E66D;
+const LRAND48_INCREMENT: u64 = 0xB;
+const LRAND48_STATE_MASK: u64 = (1 << 48) - 1;
+const LRAND48_INITIAL_LOW_BITS: u64 = 0x330E;
 const DEFAULT_SEED: u64 = 0x1234_ABCD;
-const OUTPUT_MAX: u64 = i32::MAX as u64;
+const LRAND48_OUTPUT_MAX: u64 = i32::MAX as u64;
 
 /// The state of the random number generator for scripts that have not called `math.randomseed`. It is global
 /// instead of thread-local, because the threads that run scripts are short-lived and each new thread would
 /// restart the sequence. Concurrent scripts may get the same number.
-static SHARED_STATE: AtomicU64 = AtomicU64::new(DEFAULT_SEED << 16 | SEED_LOW_BITS);
+static SHARED_GENERATOR_STATE: AtomicU64 = AtomicU64::new(DEFAULT_SEED << 16 | LRAND48_INITIAL_LOW_BITS);
 
 thread_local! {
     static SEEDED: Cell<Option<u64>> = const { Cell::new(None) };
@@ -32,19 +32,19 @@ pub(in crate::script) fn reset_random_seed() {
     SEEDED.set(None);
 }
 
-pub(super) fn install(lua: &Lua, math: &Table) -> mlua::Result<()> {
+pub(super) fn install_random_functions(lua: &Lua, math: &Table) -> mlua::Result<()> {
     define_function(lua, math, "randomseed", |_, arguments| {
-        SEEDED.set(Some(u64::from(arguments.integer(1)? as u32) << 16 | SEED_LOW_BITS));
+        SEEDED.set(Some(u64::from(arguments.integer_at(1)? as u32) << 16 | LRAND48_INITIAL_LOW_BITS));
         Ok(())
     })?;
     define_function(lua, math, "random", |lua, arguments| {
-        let fraction = next_fraction();
-        let bound = |position| arguments.integer(position).map(|bound| f64::from(bound as i32));
+        let fraction = next_random_fraction();
+        let bound = |position| arguments.integer_at(position).map(|bound| f64::from(bound as i32));
         let range = match arguments.count() {
             0 => return Ok(fraction),
             1 => 1.0..=bound(1)?,
             2 => bound(1)?..=bound(2)?,
-            _ => return Err(errors::error_with_position(lua, "wrong number of arguments")),
+            _ => return Err(errors::error_with_script_line(lua, "wrong number of arguments")),
         };
         if range.is_empty() {
             return Err(arguments.bad_argument_error(arguments.count(), "interval is empty"));
@@ -54,12 +54,13 @@ pub(super) fn install(lua: &Lua, math: &Table) -> mlua::Result<()> {
 }
 
 /// Returns the next pseudorandom number in `[0, 1)`.
-fn next_fraction() -> f64 {
-    let previous = SEEDED.get().unwrap_or(SHARED_STATE.load(Ordering::Relaxed));
-    let state = previous.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & STATE_MASK;
+fn next_random_fraction() -> f64 {
+    let previous = SEEDED.get().unwrap_or(SHARED_GENERATOR_STATE.load(Ordering::Relaxed));
+    let state =
+        previous.wrapping_mul(LRAND48_MULTIPLIER).wrapping_add(LRAND48_INCREMENT) & LRAND48_STATE_MASK;
     match SEEDED.get() {
         Some(_) => SEEDED.set(Some(state)),
-        None => SHARED_STATE.store(state, Ordering::Relaxed),
+        None => SHARED_GENERATOR_STATE.store(state, Ordering::Relaxed),
     }
-    ((state >> 17) % OUTPUT_MAX) as f64 / OUTPUT_MAX as f64
+    ((state >> 17) % LRAND48_OUTPUT_MAX) as f64 / LRAND48_OUTPUT_MAX as f64
 }

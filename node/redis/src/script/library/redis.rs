@@ -4,11 +4,11 @@
 
 use mlua::{Lua, Table, Value};
 
-use super::{Arguments, define_function};
-use crate::script::errors::coded_error;
+use super::{LuaArguments, define_function};
+use crate::script::errors::redis_error;
 use crate::script::sha1_hex;
 
-const CONSTANTS: [(&str, i32); 10] = [
+const REDIS_LIBRARY_CONSTANTS: [(&str, i32); 10] = [
     ("LOG_DEBUG", 0),
     ("LOG_VERBOSE", 1),
     ("LOG_NOTICE", 2),
@@ -22,51 +22,51 @@ const CONSTANTS: [(&str, i32); 10] = [
 ];
 const REPL_ALL: i32 = 3;
 
-pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
-    let library = lua.create_table_from(CONSTANTS)?;
+pub(super) fn create_redis_library(lua: &Lua) -> mlua::Result<Table> {
+    let library = lua.create_table_from(REDIS_LIBRARY_CONSTANTS)?;
     library.raw_set("REDIS_VERSION", "7.0.0")?;
     define_function(lua, &library, "error_reply", |lua, arguments| {
-        reply_table(lua, arguments, "err", with_error_code)
+        build_reply_table(lua, arguments, "err", with_error_code)
     })?;
     define_function(lua, &library, "status_reply", |lua, arguments| {
-        reply_table(lua, arguments, "ok", str::to_owned)
+        build_reply_table(lua, arguments, "ok", str::to_owned)
     })?;
     define_function(lua, &library, "sha1hex", |lua, arguments| {
         if arguments.count() != 1 {
-            return Err(coded_error("ERR wrong number of arguments"));
+            return Err(redis_error("ERR wrong number of arguments"));
         }
-        let text = lua.coerce_string(arguments.value(1))?;
+        let text = lua.coerce_string(arguments.value_at(1))?;
         Ok(text.map_or_else(|| sha1_hex(b""), |text| sha1_hex(&text.as_bytes())))
     })?;
     // The message is dropped, because it may contain keys or session data.
-    define_function(lua, &library, "log", |_, arguments| match arguments.integer(1) {
-        _ if arguments.count() < 2 => Err(coded_error("ERR redis.log() requires two arguments or more.")),
+    define_function(lua, &library, "log", |_, arguments| match arguments.integer_at(1) {
+        _ if arguments.count() < 2 => Err(redis_error("ERR redis.log() requires two arguments or more.")),
         Ok(0..=3) => Ok(()),
-        Ok(_) => Err(coded_error("ERR Invalid debug level.")),
-        Err(_) => Err(coded_error("ERR First argument must be a number (log level).")),
+        Ok(_) => Err(redis_error("ERR Invalid debug level.")),
+        Err(_) => Err(redis_error("ERR First argument must be a number (log level).")),
     })?;
-    define_function(lua, &library, "setresp", |_, arguments| match arguments.integer(1) {
-        _ if arguments.count() != 1 => Err(coded_error("ERR redis.setresp() requires one argument.")),
+    define_function(lua, &library, "setresp", |_, arguments| match arguments.integer_at(1) {
+        _ if arguments.count() != 1 => Err(redis_error("ERR redis.setresp() requires one argument.")),
         Ok(2) => Ok(()),
-        Ok(3) => Err(coded_error("ERR redis.setresp(3) is not supported")),
-        _ => Err(coded_error("ERR RESP version must be 2 or 3.")),
+        Ok(3) => Err(redis_error("ERR redis.setresp(3) is not supported")),
+        _ => Err(redis_error("ERR RESP version must be 2 or 3.")),
     })?;
     // Sojourn always replicates all of a script's effects, so the replication settings change nothing.
     define_function(lua, &library, "replicate_commands", |_, _| Ok(true))?;
-    define_function(lua, &library, "set_repl", |_, arguments| match arguments.integer(1) {
+    define_function(lua, &library, "set_repl", |_, arguments| match arguments.integer_at(1) {
         Ok(flags) if flags == i64::from(REPL_ALL) => Ok(()),
-        _ => Err(coded_error("ERR redis.set_repl() supports only redis.REPL_ALL")),
+        _ => Err(redis_error("ERR redis.set_repl() supports only redis.REPL_ALL")),
     })?;
     Ok(library)
 }
 
-fn reply_table(
+fn build_reply_table(
     lua: &Lua,
-    arguments: &Arguments<'_>,
+    arguments: &LuaArguments<'_>,
     field: &str,
     format: fn(&str) -> String,
 ) -> mlua::Result<Table> {
-    match arguments.value(1) {
+    match arguments.value_at(1) {
         Value::String(text) if arguments.count() == 1 => {
             lua.create_table_from([(field, format(&text.to_string_lossy()))])
         }

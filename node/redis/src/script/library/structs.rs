@@ -5,14 +5,14 @@
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::{Arguments, RESULTS_MAX, check_buffer_size, define_function};
-use crate::script::errors::error_with_position;
+use super::{LuaArguments, RETURN_VALUES_MAX, check_buffer_size, define_function};
+use crate::script::errors::error_with_script_line;
 use crate::script::values::as_number;
 
-pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
+pub(super) fn create_struct_library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    define_function(lua, &library, "pack", |lua, arguments| lua.create_string(pack(lua, arguments)?))?;
-    define_function(lua, &library, "unpack", unpack)?;
+    define_function(lua, &library, "pack", |lua, arguments| lua.create_string(struct_pack(lua, arguments)?))?;
+    define_function(lua, &library, "unpack", struct_unpack)?;
     define_function(lua, &library, "size", |_, arguments| {
         parse_format(arguments)?.iter().try_fold(0, |total, field| match field.kind {
             FieldKind::NulTerminatedString => {
@@ -29,8 +29,8 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
 
 #[derive(Clone, Copy, PartialEq)]
 enum FieldKind {
-    Signed,
-    Unsigned,
+    SignedInteger,
+    UnsignedInteger,
     Float,
     Padding,
     /// A fixed-size string, which is the format option `c`. A size of 0 is special: `struct.pack` writes the
@@ -39,14 +39,14 @@ enum FieldKind {
     NulTerminatedString,
 }
 
-struct Field {
+struct FormatField {
     kind: FieldKind,
     size_bytes: usize,
     is_big_endian: bool,
 }
 
-impl Field {
-    fn write_bits(&self, bits: u64, out: &mut Vec<u8>) {
+impl FormatField {
+    fn write_number_bits(&self, bits: u64, out: &mut Vec<u8>) {
         if self.is_big_endian {
             out.extend(&bits.to_be_bytes()[8 - self.size_bytes..]);
         } else {
@@ -62,15 +62,15 @@ impl Field {
         match self.kind {
             FieldKind::Float if self.size_bytes == 4 => f32::from_bits(bits as u32).into(),
             FieldKind::Float => f64::from_bits(bits),
-            FieldKind::Signed => ((bits << unused_bits).cast_signed() >> unused_bits) as f64,
+            FieldKind::SignedInteger => ((bits << unused_bits).cast_signed() >> unused_bits) as f64,
             _ => bits as f64,
         }
     }
 }
 
-fn parse_format(arguments: &Arguments<'_>) -> mlua::Result<Vec<Field>> {
-    let format = arguments.string(1)?.as_bytes();
-    if format.len() > RESULTS_MAX {
+fn parse_format(arguments: &LuaArguments<'_>) -> mlua::Result<Vec<FormatField>> {
+    let format = arguments.string_at(1)?.as_bytes();
+    if format.len() > RETURN_VALUES_MAX {
         return Err(arguments.bad_argument_error(1, "format too long"));
     }
     let mut options = format.iter().copied().peekable();
@@ -82,7 +82,8 @@ fn parse_format(arguments: &Arguments<'_>) -> mlua::Result<Vec<Field>> {
             let digits = digits.map(|digit| u32::from(digit - b'0'));
             digits.reduce(|size, digit| size.saturating_mul(10).saturating_add(digit)).unwrap_or(default)
         };
-        let integer = if option.is_ascii_lowercase() { FieldKind::Signed } else { FieldKind::Unsigned };
+        let integer =
+            if option.is_ascii_lowercase() { FieldKind::SignedInteger } else { FieldKind::UnsignedInteger };
         let (kind, size) = match option {
             b' ' => continue,
             b'<' | b'>' => {
@@ -106,29 +107,29 @@ fn parse_format(arguments: &Arguments<'_>) -> mlua::Result<Vec<Field>> {
                 return Err(arguments.bad_argument_error(1, &reason));
             }
         };
-        fields.push(Field { kind, size_bytes: size as usize, is_big_endian });
+        fields.push(FormatField { kind, size_bytes: size as usize, is_big_endian });
     }
     Ok(fields)
 }
 
-fn pack(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<Vec<u8>> {
+fn struct_pack(lua: &Lua, arguments: &LuaArguments<'_>) -> mlua::Result<Vec<u8>> {
     let mut out = Vec::new();
     let mut position = 1;
     for field in parse_format(arguments)? {
         position += usize::from(field.kind != FieldKind::Padding);
         match field.kind {
             FieldKind::Padding => out.push(0),
-            FieldKind::Signed | FieldKind::Unsigned | FieldKind::Float => {
-                let number = arguments.number(position)?;
+            FieldKind::SignedInteger | FieldKind::UnsignedInteger | FieldKind::Float => {
+                let number = arguments.number_at(position)?;
                 let bits = match field.kind {
                     FieldKind::Float if field.size_bytes == 4 => (number as f32).to_bits().into(),
                     FieldKind::Float => number.to_bits(),
                     _ => number as i128 as u64,
                 };
-                field.write_bits(bits, &mut out);
+                field.write_number_bits(bits, &mut out);
             }
             FieldKind::FixedString | FieldKind::NulTerminatedString => {
-                let text = arguments.string(position)?.as_bytes();
+                let text = arguments.string_at(position)?.as_bytes();
                 let size = if field.size_bytes == 0 { text.len() } else { field.size_bytes };
                 out.extend(
                     text.get(..size)
@@ -144,9 +145,9 @@ fn pack(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<Vec<u8>> {
 
 /// Implements `struct.unpack`. Returns the unpacked values, followed by the position of the first unread
 /// byte.
-fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<MultiValue> {
-    let data = arguments.string(2)?.as_bytes();
-    let start = if arguments.value(3).is_nil() { 1 } else { arguments.integer(3)? };
+fn struct_unpack(lua: &Lua, arguments: &LuaArguments<'_>) -> mlua::Result<MultiValue> {
+    let data = arguments.string_at(2)?.as_bytes();
+    let start = if arguments.value_at(3).is_nil() { 1 } else { arguments.integer_at(3)? };
     if start < 1 {
         return Err(arguments.bad_argument_error(3, "offset must be 1 or greater"));
     }
@@ -157,11 +158,11 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<MultiValue> {
         let size = match field.kind {
             FieldKind::FixedString if field.size_bytes == 0 => {
                 let size = values.pop_back().as_ref().and_then(as_number);
-                size.ok_or_else(|| error_with_position(lua, "format 'c0' needs a previous size"))? as usize
+                size.ok_or_else(|| error_with_script_line(lua, "format 'c0' needs a previous size"))? as usize
             }
             FieldKind::NulTerminatedString => {
                 let end = rest.iter().position(|byte| *byte == 0);
-                end.ok_or_else(|| error_with_position(lua, "unfinished string in data"))? + 1
+                end.ok_or_else(|| error_with_script_line(lua, "unfinished string in data"))? + 1
             }
             _ => field.size_bytes,
         };
@@ -170,7 +171,7 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<MultiValue> {
             FieldKind::Padding => continue,
             FieldKind::FixedString => Value::String(lua.create_string(bytes)?),
             FieldKind::NulTerminatedString => Value::String(lua.create_string(&bytes[..size - 1])?),
-            FieldKind::Signed | FieldKind::Unsigned | FieldKind::Float => {
+            FieldKind::SignedInteger | FieldKind::UnsignedInteger | FieldKind::Float => {
                 Value::Number(field.read_number(bytes))
             }
         });

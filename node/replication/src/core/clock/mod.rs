@@ -36,7 +36,7 @@ pub struct ClockBounds {
 
 /// How long a skewed clock must stay within the skew limit before it is trusted again. A clock whose skew
 /// drops to 75% of the limit is trusted immediately.
-const PROBATION_PERIOD: Duration = Duration::from_secs(10);
+const SKEW_RECOVERY_PERIOD: Duration = Duration::from_secs(10);
 
 /// An estimate of a peer's wall clock, derived from its last heartbeat.
 #[derive(Clone, Copy)]
@@ -44,61 +44,61 @@ struct PeerClockEstimate {
     /// The peer's wall clock minus this node's monotonic clock, in milliseconds.
     wall_minus_monotonic_ms: i64,
     /// The maximum error of the estimate in either direction, in milliseconds.
-    error_ms: i64,
+    uncertainty_ms: i64,
     measured_at: Duration,
 }
 
 /// The median of all nodes' clocks, relative to the local clock.
 struct MedianClock {
     /// How far the median is ahead of the local clock, in milliseconds.
-    ahead_ms: i64,
+    ahead_of_local_clock_ms: i64,
     /// Whether a majority of the nodes' clocks is within the permitted skew of the median.
-    has_majority: bool,
+    is_backed_by_majority: bool,
     /// The offset of the clock that differs most from the local clock, in milliseconds. Positive if that
     /// clock is ahead.
-    largest_offset_ms: i64,
+    largest_peer_offset_ms: i64,
 }
 
 /// Compares the local wall clock with the peers' clocks, and decides whether it can be trusted.
 pub(super) struct ClockMonitor {
     bounds: ClockBounds,
-    estimate_age_max: Duration,
-    majority_wait_deadline: Duration,
-    estimates: BTreeMap<ReplicaId, PeerClockEstimate>,
+    peer_estimate_ttl: Duration,
+    startup_majority_wait_deadline: Duration,
+    peer_clock_estimates: BTreeMap<ReplicaId, PeerClockEstimate>,
     /// The local wall clock minus the monotonic clock at startup, in milliseconds. It is the baseline for
     /// detecting clock jumps until a majority of nodes has agreed on the time.
-    startup_wall_offset_ms: i64,
+    startup_wall_minus_monotonic_ms: i64,
     /// The wall-clock time on which a majority of nodes last agreed, minus the local monotonic clock, in
     /// milliseconds. `None` if there has been no agreement.
-    agreed_wall_offset_ms: Option<i64>,
+    agreed_wall_minus_monotonic_ms: Option<i64>,
     /// The monotonic time at which a skewed local clock came back within the skew limit. `None` unless the
     /// clock is within the limit but not yet trusted again.
-    probation_since: Option<Duration>,
+    back_within_skew_limit_since: Option<Duration>,
     verdict: ClockVerdict,
 }
 
 impl ClockMonitor {
-    /// Creates a monitor that discards estimates of peers' clocks after `estimate_age_max`. Until
-    /// `majority_wait_deadline`, it waits for a majority of nodes to agree on the time.
+    /// Creates a monitor that discards estimates of peers' clocks after `peer_estimate_ttl`. Until
+    /// `startup_majority_wait_deadline`, it waits for a majority of nodes to agree on the time.
     pub(super) fn new(
         bounds: ClockBounds,
-        estimate_age_max: Duration,
-        majority_wait_deadline: Duration,
+        peer_estimate_ttl: Duration,
+        startup_majority_wait_deadline: Duration,
         now: Now,
     ) -> Self {
-        let estimates = BTreeMap::new();
+        let peer_clock_estimates = BTreeMap::new();
         let verdict = ClockVerdict::default();
-        let startup_wall_offset_ms = now.wall_minus_monotonic_ms();
-        let agreed_wall_offset_ms = None;
-        let probation_since = None;
+        let startup_wall_minus_monotonic_ms = now.wall_minus_monotonic_ms();
+        let agreed_wall_minus_monotonic_ms = None;
+        let back_within_skew_limit_since = None;
         Self {
             bounds,
-            estimate_age_max,
-            majority_wait_deadline,
-            estimates,
-            startup_wall_offset_ms,
-            agreed_wall_offset_ms,
-            probation_since,
+            peer_estimate_ttl,
+            startup_majority_wait_deadline,
+            peer_clock_estimates,
+            startup_wall_minus_monotonic_ms,
+            agreed_wall_minus_monotonic_ms,
+            back_within_skew_limit_since,
             verdict,
         }
     }
@@ -118,67 +118,77 @@ impl ClockMonitor {
     ) {
         let one_way_delay = round_trip / 2;
         let sent = Now { monotonic: now.monotonic.saturating_sub(one_way_delay), wall_ms };
-        let error_ms = i64::try_from(one_way_delay.as_millis()).unwrap_or(i64::MAX);
+        let uncertainty_ms = i64::try_from(one_way_delay.as_millis()).unwrap_or(i64::MAX);
         let estimate = PeerClockEstimate {
             wall_minus_monotonic_ms: sent.wall_minus_monotonic_ms(),
-            error_ms,
+            uncertainty_ms,
             measured_at: now.monotonic,
         };
-        self.estimates.insert(peer, estimate);
+        self.peer_clock_estimates.insert(peer, estimate);
     }
 
     /// Discards the clock estimates of all nodes for which `is_peer` returns `false`.
-    pub(super) fn retain_peers(&mut self, is_peer: impl Fn(ReplicaId) -> bool) {
-        self.estimates.retain(|peer, _| is_peer(*peer));
+    pub(super) fn retain_peer_estimates(&mut self, is_peer: impl Fn(ReplicaId) -> bool) {
+        self.peer_clock_estimates.retain(|peer, _| is_peer(*peer));
     }
 
     /// Checks whether the local clock can be trusted, and returns the new verdict if it has changed. If
     /// `is_only_node` is `true`, there are no peers to compare with, so the time that earlier peers agreed on
     /// is discarded.
-    pub(super) fn evaluate(&mut self, now: Now, is_only_node: bool) -> Option<ClockVerdict> {
-        self.estimates.retain(|_, estimate| {
-            now.monotonic.saturating_sub(estimate.measured_at) <= self.estimate_age_max
+    pub(super) fn evaluate_local_clock(&mut self, now: Now, is_only_node: bool) -> Option<ClockVerdict> {
+        self.peer_clock_estimates.retain(|_, estimate| {
+            now.monotonic.saturating_sub(estimate.measured_at) <= self.peer_estimate_ttl
         });
         let local_offset_ms = now.wall_minus_monotonic_ms();
         let verdict = match self.median_clock(local_offset_ms) {
             None if is_only_node => {
-                self.agreed_wall_offset_ms = None;
+                self.agreed_wall_minus_monotonic_ms = None;
                 ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() }
             }
             None => self.verdict_without_majority(None, now),
-            Some(MedianClock { has_majority: false, largest_offset_ms, .. }) => {
-                self.verdict_without_majority(Some(largest_offset_ms), now)
+            Some(MedianClock { is_backed_by_majority: false, largest_peer_offset_ms, .. }) => {
+                self.verdict_without_majority(Some(largest_peer_offset_ms), now)
             }
-            Some(MedianClock { ahead_ms, .. }) => {
-                self.agreed_wall_offset_ms = Some(local_offset_ms.saturating_add(ahead_ms));
-                let is_off = self.exceeds_offset_limit(ahead_ms, now);
+            Some(MedianClock { ahead_of_local_clock_ms, .. }) => {
+                self.agreed_wall_minus_monotonic_ms =
+                    Some(local_offset_ms.saturating_add(ahead_of_local_clock_ms));
+                let is_off = self.exceeds_skew_limit(ahead_of_local_clock_ms, now);
                 let state = if is_off { ClockState::Off } else { ClockState::Agreed };
-                ClockVerdict { state, offset_ms: -ahead_ms, expected_ms: self.agreed_wall_offset_ms }
+                ClockVerdict {
+                    state,
+                    offset_ms: -ahead_of_local_clock_ms,
+                    expected_ms: self.agreed_wall_minus_monotonic_ms,
+                }
             }
         };
         let is_on_probation =
             verdict.state == ClockState::Off && verdict.offset_ms.unsigned_abs() <= self.bounds.offset_max_ms;
-        self.probation_since = self.probation_since.or(Some(now.monotonic)).filter(|_| is_on_probation);
+        self.back_within_skew_limit_since =
+            self.back_within_skew_limit_since.or(Some(now.monotonic)).filter(|_| is_on_probation);
         (std::mem::replace(&mut self.verdict, verdict) != verdict).then_some(verdict)
     }
 
     /// Returns the median of the local clock and the peers' clocks, or `None` if no peer's clock is known.
     /// For an even number of clocks, picks whichever of the middle two is closer to the local clock.
     fn median_clock(&self, local_offset_ms: i64) -> Option<MedianClock> {
-        if self.estimates.is_empty() {
+        if self.peer_clock_estimates.is_empty() {
             return None;
         }
-        let ahead = self.estimates.values().map(|estimate| estimate.certain_offset_ms(local_offset_ms));
+        let ahead = self
+            .peer_clock_estimates
+            .values()
+            .map(|estimate| estimate.offset_beyond_uncertainty_ms(local_offset_ms));
         // The offsets are relative to the local clock, which therefore takes part as 0.
         let mut offsets: Vec<i64> = ahead.chain([0]).collect();
         offsets.sort_unstable();
         let low = *offsets.get((offsets.len() - 1) / 2)?;
         let high = *offsets.get(offsets.len() / 2)?;
-        let ahead_ms = if low.unsigned_abs() <= high.unsigned_abs() { low } else { high };
-        let agrees = |clock_ms: &&i64| clock_ms.abs_diff(ahead_ms) <= self.bounds.offset_max_ms;
-        let has_majority = offsets.iter().filter(agrees).count() * 2 > offsets.len();
-        let largest_offset_ms = *offsets.iter().max_by_key(|clock_ms| clock_ms.unsigned_abs())?;
-        Some(MedianClock { ahead_ms, has_majority, largest_offset_ms })
+        let ahead_of_local_clock_ms = if low.unsigned_abs() <= high.unsigned_abs() { low } else { high };
+        let agrees =
+            |clock_ms: &&i64| clock_ms.abs_diff(ahead_of_local_clock_ms) <= self.bounds.offset_max_ms;
+        let is_backed_by_majority = offsets.iter().filter(agrees).count() * 2 > offsets.len();
+        let largest_peer_offset_ms = *offsets.iter().max_by_key(|clock_ms| clock_ms.unsigned_abs())?;
+        Some(MedianClock { ahead_of_local_clock_ms, is_backed_by_majority, largest_peer_offset_ms })
     }
 
     /// Checks the local clock when no majority of nodes agrees on the time. The baseline is the last agreed
@@ -187,15 +197,15 @@ impl ClockMonitor {
     /// `disputed_ms` is the offset of the peer clock that differs most, or `None` if no peer has reported its
     /// clock.
     fn verdict_without_majority(&self, disputed_ms: Option<i64>, now: Now) -> ClockVerdict {
-        let expected_ms = self.agreed_wall_offset_ms.unwrap_or(self.startup_wall_offset_ms);
+        let expected_ms = self.agreed_wall_minus_monotonic_ms.unwrap_or(self.startup_wall_minus_monotonic_ms);
         let drift_ms = now.wall_minus_monotonic_ms().saturating_sub(expected_ms);
-        let is_off = self.exceeds_offset_limit(drift_ms, now);
-        let (state, offset_ms) = match (self.agreed_wall_offset_ms, disputed_ms) {
+        let is_off = self.exceeds_skew_limit(drift_ms, now);
+        let (state, offset_ms) = match (self.agreed_wall_minus_monotonic_ms, disputed_ms) {
             (Some(_), _) if is_off => (ClockState::Off, drift_ms),
             (None, _)
                 if is_off
-                    || now.monotonic < self.majority_wait_deadline
-                    || self.is_behind_disk(now.wall_ms) =>
+                    || now.monotonic < self.startup_majority_wait_deadline
+                    || self.is_behind_persisted_time(now.wall_ms) =>
             {
                 (ClockState::Waiting, drift_ms)
             }
@@ -208,16 +218,17 @@ impl ClockMonitor {
 
     /// Returns whether `wall_ms` is behind the latest time recorded on disk by more than the permitted clock
     /// skew.
-    fn is_behind_disk(&self, wall_ms: u64) -> bool {
+    fn is_behind_persisted_time(&self, wall_ms: u64) -> bool {
         wall_ms.saturating_add(self.bounds.offset_max_ms) < self.bounds.wall_ms_min
     }
 
     /// Returns the clock skew limit that currently applies, in milliseconds. To prevent flapping, the limit
     /// is 25% tighter for a clock that is marked as skewed, until it has stayed within the normal limit for
     /// `SKEW_RECOVERY_PERIOD`.
-    fn effective_offset_max_ms(&self, now: Duration) -> u64 {
-        let has_passed_probation =
-            self.probation_since.is_some_and(|since| now.saturating_sub(since) >= PROBATION_PERIOD);
+    fn effective_skew_limit_ms(&self, now: Duration) -> u64 {
+        let has_passed_probation = self
+            .back_within_skew_limit_since
+            .is_some_and(|since| now.saturating_sub(since) >= SKEW_RECOVERY_PERIOD);
         let offset_max_ms = self.bounds.offset_max_ms;
         match self.verdict.state {
             ClockState::Off if !has_passed_probation => offset_max_ms - offset_max_ms / 4,
@@ -225,17 +236,17 @@ impl ClockMonitor {
         }
     }
 
-    fn exceeds_offset_limit(&self, offset_ms: i64, now: Now) -> bool {
-        offset_ms.unsigned_abs() > self.effective_offset_max_ms(now.monotonic)
+    fn exceeds_skew_limit(&self, offset_ms: i64, now: Now) -> bool {
+        offset_ms.unsigned_abs() > self.effective_skew_limit_ms(now.monotonic)
     }
 }
 
 impl PeerClockEstimate {
     /// Returns how far the peer's clock is ahead of the local one after subtracting the measurement error, in
     /// milliseconds. Negative if it is behind, and 0 if the clocks may be equal.
-    fn certain_offset_ms(&self, local_offset_ms: i64) -> i64 {
+    fn offset_beyond_uncertainty_ms(&self, local_offset_ms: i64) -> i64 {
         let ahead_ms = self.wall_minus_monotonic_ms.saturating_sub(local_offset_ms);
-        let certain_ms = ahead_ms.saturating_abs().saturating_sub(self.error_ms).max(0);
+        let certain_ms = ahead_ms.saturating_abs().saturating_sub(self.uncertainty_ms).max(0);
         certain_ms * ahead_ms.signum()
     }
 }

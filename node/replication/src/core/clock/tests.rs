@@ -33,7 +33,7 @@ impl TestNode {
     }
 
     fn evaluate(&mut self) -> ClockVerdict {
-        self.monitor.evaluate(self.now(), false);
+        self.monitor.evaluate_local_clock(self.now(), false);
         self.monitor.verdict
     }
 
@@ -148,9 +148,9 @@ fn isolated_node_uses_last_agreed_time() {
 fn only_remaining_node_discards_earlier_agreement() {
     let mut node = TestNode::new(HOUR_MS);
     node.receive_heartbeats(&[0, 0]);
-    node.monitor.retain_peers(|_| false);
+    node.monitor.retain_peer_estimates(|_| false);
     assert_eq!(
-        node.monitor.evaluate(node.now(), true),
+        node.monitor.evaluate_local_clock(node.now(), true),
         Some(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() })
     );
 }
@@ -188,7 +188,7 @@ fn trusts_clock_again_after_probation_period() {
     let mut node = TestNode::new(510);
     node.receive_heartbeats(&[0, 0]);
     node.offset_ms = 450;
-    let halves = PROBATION_PERIOD.as_millis() / 500;
+    let halves = SKEW_RECOVERY_PERIOD.as_millis() / 500;
     for half in 0..halves {
         assert_eq!(node.receive_heartbeats(&[0, 0]).state, ClockState::Off, "{half}");
     }
@@ -216,7 +216,7 @@ fn starting_node_waits_for_clock_majority_until_timeout() {
     assert_eq!(start(HOUR_MS).isolate().state, ClockState::Unheard, "nobody is there");
     let mut alone = start(0);
     assert_eq!(
-        alone.monitor.evaluate(alone.now(), true).map(|verdict| verdict.state),
+        alone.monitor.evaluate_local_clock(alone.now(), true).map(|verdict| verdict.state),
         Some(ClockState::Alone)
     );
 }
@@ -239,7 +239,7 @@ fn clock_behind_disk_timestamp_waits_for_majority() {
     assert_eq!(start(-10_400).isolate().state, ClockState::Unheard, "it may differ so much");
     let mut alone = start(-HOUR_MS);
     assert_eq!(
-        alone.monitor.evaluate(alone.now(), true).map(|verdict| verdict.state),
+        alone.monitor.evaluate_local_clock(alone.now(), true).map(|verdict| verdict.state),
         Some(ClockState::Alone)
     );
 }

@@ -14,18 +14,18 @@ use std::time::Duration;
 use sojourn_model::session::{Partition, ReplicaId};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Core, EventContext, GossipHashes, LocalState, Message};
+use super::{EventContext, GossipHashes, LocalState, Message, ReplicationCore};
 
 /// A hash of all records in each partition, by partition.
 pub(crate) type PartitionDigests = BTreeMap<Partition, u128>;
 
 /// How long a partition's record hash must differ from a peer's before the partition is repaired, in
 /// multiples of `gossip_stall_ms`. Until then, in-flight entries may still resolve the difference.
-const REPAIR_DELAY_STALL_INTERVALS: u32 = 5;
+const REPAIR_DELAY_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
 
 /// How many consecutive comparisons must find that a partition's record hash differs from a peer's before the
 /// partition is repaired.
-const MISMATCH_OBSERVATIONS_MIN: u32 = 3;
+const MISMATCHES_BEFORE_REPAIR_MIN: u32 = 3;
 
 /// The maximum number of times that the delay before a partition repair is doubled after repairs that changed
 /// nothing. With default settings, this caps the delay at 85 minutes.
@@ -46,16 +46,24 @@ pub(super) struct RepairState {
     /// repair changed anything. `None` if no repair is pending.
     digest_before_transfer: Option<u128>,
     /// The number of consecutive repair transfers that changed nothing.
-    ineffective_transfers: u32,
+    ineffective_transfer_count: u32,
 }
 
-impl Core {
+impl ReplicationCore {
     /// Returns one combined hash of this node's records in all partitions that it shares with `peer`.
-    pub(super) fn digests_hash(&self, peer: ReplicaId, local_state: &dyn LocalState) -> u128 {
-        hash_digests(&self.shared_digests(peer, local_state))
+    pub(super) fn hash_of_shared_partition_digests(
+        &self,
+        peer: ReplicaId,
+        local_state: &dyn LocalState,
+    ) -> u128 {
+        hash_digests(&self.digests_of_shared_partitions(peer, local_state))
     }
 
-    fn shared_digests(&self, peer: ReplicaId, local_state: &dyn LocalState) -> PartitionDigests {
+    fn digests_of_shared_partitions(
+        &self,
+        peer: ReplicaId,
+        local_state: &dyn LocalState,
+    ) -> PartitionDigests {
         let shared = self.peers.get(&peer).map_or(&[][..], |peer| &peer.shared_partitions);
         shared.iter().map(|partition| (*partition, local_state.digest(*partition))).collect()
     }
@@ -68,26 +76,27 @@ impl Core {
         peer_hashes: GossipHashes,
         context: &mut EventContext<'_>,
     ) {
-        let local_digests = self.shared_digests(from, context.local_state);
+        let local_digests = self.digests_of_shared_partitions(from, context.local_state);
         if hash_digests(&local_digests) == peer_hashes.digests {
             self.digest_mismatches.retain(|(peer, _), _| *peer != from);
             // An empty reply lets the peer clear the mismatches that it has recorded.
             if peer_hashes.differed {
-                context.send(from, Message::Digests(PartitionDigests::new()));
+                context.send_message(from, Message::Digests(PartitionDigests::new()));
             }
         } else if !sojourn_model::injected_bug!(DigestsAreNotTold) {
-            context.send(from, Message::Digests(local_digests));
+            context.send_message(from, Message::Digests(local_digests));
         }
     }
 
     /// Returns the number of partitions whose records persistently differ from a peer's, including those that
     /// are being repaired.
-    pub(crate) fn differing_partitions(&self) -> usize {
+    pub(crate) fn differing_partition_count(&self) -> usize {
         let lasting = self
             .digest_mismatches
             .iter()
-            .filter(|(_, difference)| difference.observation_count >= MISMATCH_OBSERVATIONS_MIN);
-        let repairs = self.repairs.iter().filter(|(_, repair)| repair.digest_before_transfer.is_some());
+            .filter(|(_, difference)| difference.observation_count >= MISMATCHES_BEFORE_REPAIR_MIN);
+        let repairs =
+            self.digest_repairs.iter().filter(|(_, repair)| repair.digest_before_transfer.is_some());
         let differing =
             lasting.map(|((_, partition), _)| *partition).chain(repairs.map(|(partition, _)| *partition));
         differing.collect::<BTreeSet<_>>().len()
@@ -106,7 +115,7 @@ impl Core {
         peer_digests: &PartitionDigests,
         context: &mut EventContext<'_>,
     ) {
-        for (partition, local_digest) in self.shared_digests(from, context.local_state) {
+        for (partition, local_digest) in self.digests_of_shared_partitions(from, context.local_state) {
             let mismatch_key = (from, partition);
             if peer_digests.get(&partition).is_none_or(|peer_digests| *peer_digests == local_digest) {
                 self.digest_mismatches.remove(&mismatch_key);
@@ -125,26 +134,27 @@ impl Core {
 
     fn is_repair_due(&self, partition: Partition, mismatch: DigestMismatch, now: Duration) -> bool {
         let ineffective_transfers =
-            self.repairs.get(&partition).map_or(0, |repair| repair.ineffective_transfers);
-        let stalls = REPAIR_DELAY_STALL_INTERVALS << ineffective_transfers.min(BACKOFF_DOUBLINGS_MAX);
+            self.digest_repairs.get(&partition).map_or(0, |repair| repair.ineffective_transfer_count);
+        let stalls =
+            REPAIR_DELAY_IN_GOSSIP_STALL_TIMEOUTS << ineffective_transfers.min(BACKOFF_DOUBLINGS_MAX);
         let delay = Duration::from_millis(self.config.gossip_stall_ms) * stalls;
-        mismatch.observation_count >= MISMATCH_OBSERVATIONS_MIN
+        mismatch.observation_count >= MISMATCHES_BEFORE_REPAIR_MIN
             && now.saturating_sub(mismatch.first_observed_at) >= delay
     }
 
     fn queue_repair(&mut self, partition: Partition, from: ReplicaId, digest: u128) {
-        if self.active_transfers.contains_key(&partition) {
+        if self.active_transfer_sources.contains_key(&partition) {
             return;
         }
         self.digest_mismatches.retain(|(_, other), _| *other != partition);
-        self.repairs.entry(partition).or_default().digest_before_transfer = Some(digest);
-        self.queued_transfers.entry(partition).or_insert(from);
+        self.digest_repairs.entry(partition).or_default().digest_before_transfer = Some(digest);
+        self.queued_transfer_sources.entry(partition).or_insert(from);
     }
 
     /// Cancels a partition's queued repair after the peer to copy from has disconnected. The records are
     /// compared again when the peer reconnects.
     pub(super) fn cancel_repair(&mut self, partition: Partition) {
-        if let Some(repair) = self.repairs.get_mut(&partition) {
+        if let Some(repair) = self.digest_repairs.get_mut(&partition) {
             repair.digest_before_transfer = None;
         }
     }
@@ -152,10 +162,10 @@ impl Core {
     /// Updates a partition's repair backoff after a transfer has ended. The backoff grows if the transfer
     /// changed nothing, and is reset otherwise. Does nothing if no repair was pending.
     pub(super) fn record_repair_result(&mut self, partition: Partition, local_state: &dyn LocalState) {
-        let Some(repair) = self.repairs.get_mut(&partition) else { return };
+        let Some(repair) = self.digest_repairs.get_mut(&partition) else { return };
         match repair.digest_before_transfer.take() {
-            Some(before) if local_state.digest(partition) == before => repair.ineffective_transfers += 1,
-            Some(_) => drop(self.repairs.remove(&partition)),
+            Some(before) if local_state.digest(partition) == before => repair.ineffective_transfer_count += 1,
+            Some(_) => drop(self.digest_repairs.remove(&partition)),
             None => {}
         }
     }

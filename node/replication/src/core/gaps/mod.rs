@@ -15,48 +15,50 @@ use std::time::Duration;
 use sojourn_model::session::ReplicaId;
 use sojourn_storage::engine::Gap;
 
-use super::{Core, Effect, EventContext, Message};
+use super::{Effect, EventContext, Message, ReplicationCore};
 
 /// How long a range of log entries must stay missing before this node asks its peers about it, in multiples
 /// of `gossip_stall_ms`. Until then, normal replication may still deliver the entries.
-const QUERY_DELAY_STALL_INTERVALS: u32 = 5;
+const GAP_QUERY_DELAY_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
 
 /// The maximum number of missing log ranges that this node asks a peer about in one message.
 const GAPS_PER_QUERY_MAX: usize = 256;
 
 /// Tracks a range of log entries that this node is missing: when it was first noticed, and which peers lack
 /// it too.
-pub(super) struct OpenGap {
+pub(super) struct UnfilledGap {
     first_observed_at: Duration,
     /// The peers that have reported having none of the missing entries.
     peers_without_entries: BTreeSet<ReplicaId>,
 }
 
-impl Core {
+impl ReplicationCore {
     /// Asks peers about the ranges of log entries that have been missing for a while, and skips the ranges
     /// that no peer has.
-    pub(super) fn check_gaps(&mut self, context: &mut EventContext<'_>) {
+    pub(super) fn query_and_skip_log_gaps(&mut self, context: &mut EventContext<'_>) {
         let open: BTreeSet<Gap> = context.local_state.gaps().into_iter().collect();
-        self.open_gaps.retain(|gap, _| open.contains(gap));
+        self.unfilled_log_gaps.retain(|gap, _| open.contains(gap));
         for gap in open {
-            let open_gap = OpenGap { first_observed_at: context.now, peers_without_entries: BTreeSet::new() };
-            self.open_gaps.entry(gap).or_insert(open_gap);
+            let open_gap =
+                UnfilledGap { first_observed_at: context.now, peers_without_entries: BTreeSet::new() };
+            self.unfilled_log_gaps.entry(gap).or_insert(open_gap);
         }
         let is_overdue = self.overdue_gap_predicate(context.now);
         for (peer, _) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
-            let unknown = self.open_gaps.iter().filter(|(_, open_gap)| {
+            let unknown = self.unfilled_log_gaps.iter().filter(|(_, open_gap)| {
                 is_overdue(open_gap) && !open_gap.peers_without_entries.contains(peer)
             });
             let queried: Vec<Gap> = unknown.map(|(gap, _)| *gap).take(GAPS_PER_QUERY_MAX).collect();
             if !queried.is_empty() {
-                context.send(*peer, Message::GapsAsked(queried));
+                context.send_message(*peer, Message::GapsAsked(queried));
             }
         }
         self.skip_lost_gaps(context);
     }
 
-    fn overdue_gap_predicate(&self, now: Duration) -> impl Fn(&OpenGap) -> bool + use<> {
-        let delay = Duration::from_millis(self.config.gossip_stall_ms) * QUERY_DELAY_STALL_INTERVALS;
+    fn overdue_gap_predicate(&self, now: Duration) -> impl Fn(&UnfilledGap) -> bool + use<> {
+        let delay =
+            Duration::from_millis(self.config.gossip_stall_ms) * GAP_QUERY_DELAY_IN_GOSSIP_STALL_TIMEOUTS;
         move |open_gap| now.saturating_sub(open_gap.first_observed_at) >= delay
     }
 
@@ -64,13 +66,13 @@ impl Core {
         let also_missing: Vec<Gap> =
             gaps.into_iter().filter(|gap| !context.local_state.holds_any(*gap)).collect();
         if !also_missing.is_empty() {
-            context.send(from, Message::GapsShared(also_missing));
+            context.send_message(from, Message::GapsShared(also_missing));
         }
     }
 
     pub(super) fn on_gap_response(&mut self, from: ReplicaId, gaps: &[Gap], context: &mut EventContext<'_>) {
         for gap in gaps {
-            if let Some(open_gap) = self.open_gaps.get_mut(gap) {
+            if let Some(open_gap) = self.unfilled_log_gaps.get_mut(gap) {
                 open_gap.peers_without_entries.insert(from);
             }
         }
@@ -81,14 +83,18 @@ impl Core {
         let is_overdue = self.overdue_gap_predicate(context.now);
         // Every member must have responded, not only the connected ones: an unreachable member may have the
         // entries.
-        let is_lost = |open_gap: &OpenGap| {
+        let is_lost = |open_gap: &UnfilledGap| {
             is_overdue(open_gap)
                 && self.peers.keys().all(|peer| open_gap.peers_without_entries.contains(peer))
         };
-        let lost: Vec<Gap> =
-            self.open_gaps.iter().filter(|(_, open_gap)| is_lost(open_gap)).map(|(gap, _)| *gap).collect();
+        let lost: Vec<Gap> = self
+            .unfilled_log_gaps
+            .iter()
+            .filter(|(_, open_gap)| is_lost(open_gap))
+            .map(|(gap, _)| *gap)
+            .collect();
         for gap in lost {
-            self.open_gaps.remove(&gap);
+            self.unfilled_log_gaps.remove(&gap);
             context.effects.push(Effect::PassOver(gap));
         }
     }

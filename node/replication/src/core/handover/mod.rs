@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use sojourn_model::session::{Partition, ReplicaId};
 
-use super::{Core, Effect, EventContext, LocalState, Message, RecordComparison};
+use super::{Effect, EventContext, LocalState, Message, RecordComparison, ReplicationCore};
 use crate::vectors::PartitionVectors;
 
 /// The progress of handing over the partitions that are no longer assigned to this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Handover {
+pub struct HandoverProgress {
     /// The number of partitions that have moved to other nodes, but that this node still stores.
     pub partitions: usize,
     /// The number of moved partitions for which some replica has not yet confirmed having all of this node's
@@ -30,39 +30,42 @@ pub struct Handover {
     pub unconfirmed: usize,
 }
 
-impl Core {
+impl ReplicationCore {
     /// Continues handing over the partitions that have moved to other nodes.
     ///
     /// Sends this node's version vectors to each connected replica that may still lack entries. The replies
     /// show which entries to send. Once all replicas have the entries, starts the final comparison of
     /// records.
     pub(super) fn advance_handover(&mut self, context: &mut EventContext<'_>) {
-        let unassigned = self.unassigned_vectors(context.local_state);
+        let unassigned = self.vectors_of_moved_partitions(context.local_state);
         for (id, peer) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
-            let vectors = self.unconfirmed_vectors(*id, peer, &unassigned);
+            let vectors = self.vectors_unconfirmed_by_peer(*id, peer, &unassigned);
             if !vectors.is_empty() {
-                context.send(*id, Message::Vectors { vectors, reply_wanted: true });
+                context.send_message(*id, Message::Vectors { vectors, reply_wanted: true });
             }
         }
-        self.compare_records_when_due(&unassigned, context);
+        self.compare_records_after_release_delay(&unassigned, context);
     }
 
     /// Returns the version vectors of the partitions that this node still stores but is no longer assigned.
-    fn unassigned_vectors(&self, local_state: &dyn LocalState) -> PartitionVectors {
-        let stored =
-            self.topology.unassigned_partitions().filter(|partition| local_state.is_kept(*partition));
+    fn vectors_of_moved_partitions(&self, local_state: &dyn LocalState) -> PartitionVectors {
+        let stored = self
+            .topology
+            .partitions_not_assigned_locally()
+            .filter(|partition| local_state.is_kept(*partition));
         stored.map(|partition| (partition, local_state.vector(partition))).collect()
     }
 
-    fn unconfirmed_vectors(
+    fn vectors_unconfirmed_by_peer(
         &self,
         id: ReplicaId,
         peer: &super::Peer,
         unassigned: &PartitionVectors,
     ) -> PartitionVectors {
         let is_unconfirmed = |(partition, vector): &(&_, &sojourn_model::session::VersionVector)| {
-            let confirmed_seq =
-                |origin| peer.confirmed_vectors.get(*partition).map_or(0, |confirmed| confirmed.get(origin));
+            let confirmed_seq = |origin| {
+                peer.applied_version_vectors.get(*partition).map_or(0, |confirmed| confirmed.get(origin))
+            };
             let covered = vector.dots.iter().all(|(origin, seq)| confirmed_seq(origin) >= *seq);
             self.topology.is_replica_of(id, **partition) && !covered
         };
@@ -75,13 +78,13 @@ impl Core {
 
     /// Returns this node's version vectors for the partitions in `peer_vectors`. These include partitions
     /// that have moved away from the peer, so that it can tell which entries it must still hand over.
-    pub(super) fn handover_reply_vectors(
+    pub(super) fn vectors_for_handover_reply(
         &self,
         from: ReplicaId,
         peer_vectors: &PartitionVectors,
         local_state: &dyn LocalState,
     ) -> PartitionVectors {
-        let me = self.topology.me().replica;
+        let me = self.topology.local_origin().replica;
         let assigned =
             peer_vectors.iter().filter(|(partition, _)| self.topology.is_replica_of(me, **partition));
         let vector = |(partition, peer_vectors): (&Partition, &sojourn_model::session::VersionVector)| {
@@ -99,13 +102,13 @@ impl Core {
 
     /// Returns the progress of handing over the partitions that are no longer assigned to this node.
     #[must_use]
-    pub fn handover(&self, local_state: &dyn LocalState) -> Handover {
-        let unassigned = self.unassigned_vectors(local_state);
+    pub fn handover_progress(&self, local_state: &dyn LocalState) -> HandoverProgress {
+        let unassigned = self.vectors_of_moved_partitions(local_state);
         let unconfirmed = unassigned
             .keys()
             .filter(|partition| !self.is_handover_confirmed(**partition, local_state))
             .count();
-        Handover { partitions: unassigned.len(), unconfirmed }
+        HandoverProgress { partitions: unassigned.len(), unconfirmed }
     }
 
     /// Returns whether every replica of the partition has confirmed, on a link that is still open, that it
@@ -119,10 +122,14 @@ impl Core {
         }
         !self.topology.is_rebalancing()
             && replicas.peek().is_some()
-            && replicas.all(|replica| self.is_known_to_hold(replica, partition, &wanted))
+            && replicas.all(|replica| self.is_peer_known_to_have_entries(replica, partition, &wanted))
     }
 
-    fn compare_records_when_due(&mut self, unassigned: &PartitionVectors, context: &mut EventContext<'_>) {
+    fn compare_records_after_release_delay(
+        &mut self,
+        unassigned: &PartitionVectors,
+        context: &mut EventContext<'_>,
+    ) {
         let confirmed: Vec<Partition> = unassigned
             .keys()
             .copied()
@@ -130,13 +137,13 @@ impl Core {
             .collect();
         // A partition that is no longer confirmed, for example after a link has closed, starts its waiting
         // time again.
-        self.handed_over_since.retain(|partition, _| confirmed.contains(partition));
+        self.handover_confirmed_since.retain(|partition, _| confirmed.contains(partition));
         for partition in confirmed {
-            self.handed_over_since.entry(partition).or_insert(context.now);
+            self.handover_confirmed_since.entry(partition).or_insert(context.now);
         }
         let release_delay = Duration::from_millis(self.config.release_after_ms);
         let is_due = |since: &Duration| context.now.saturating_sub(*since) >= release_delay;
-        let due = self.handed_over_since.iter().filter(|(_, since)| is_due(since));
+        let due = self.handover_confirmed_since.iter().filter(|(_, since)| is_due(since));
         let due: Vec<Partition> = due.map(|(partition, _)| *partition).collect();
         if !due.is_empty() && !self.is_comparing_records {
             self.is_comparing_records = true;
@@ -155,7 +162,8 @@ impl Core {
         self.is_comparing_records = false;
         let mut released = Vec::new();
         for (partition, comparison) in compared {
-            if self.handed_over_since.remove(&partition).is_none() || !self.topology.is_unassigned(partition)
+            if self.handover_confirmed_since.remove(&partition).is_none()
+                || !self.topology.is_assigned_only_elsewhere(partition)
             {
                 continue;
             }
@@ -163,7 +171,7 @@ impl Core {
                 RecordComparison::Whole => released.push(partition),
                 // Report a truncated log, which makes the replica request a transfer of the records.
                 RecordComparison::Not(replica) if self.is_connected(replica) => {
-                    context.send(replica, Message::LogTruncated(vec![partition]));
+                    context.send_message(replica, Message::LogTruncated(vec![partition]));
                 }
                 RecordComparison::Not(_) | RecordComparison::Unknown => {}
             }
@@ -171,6 +179,18 @@ impl Core {
         if !released.is_empty() {
             context.effects.push(Effect::Release(released));
         }
+    }
+}
+
+#[deprecated(note = "renamed to `HandoverProgress`")]
+#[doc(hidden)]
+pub type Handover = HandoverProgress;
+
+impl ReplicationCore {
+    #[deprecated(note = "renamed to `handover_progress`")]
+    #[doc(hidden)]
+    pub fn handover(&self, local_state: &dyn LocalState) -> HandoverProgress {
+        self.handover_progress(local_state)
     }
 }
 

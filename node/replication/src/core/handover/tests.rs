@@ -30,8 +30,8 @@ fn layout_without_node_3() -> Layout {
     layout(2, &[&[1, 2, 4]])
 }
 
-fn handover_progress(net: &TestCluster, node: u16) -> Handover {
-    net.nodes[&node].core.handover(&net.nodes[&node].engine)
+fn handover_progress(net: &TestCluster, node: u16) -> HandoverProgress {
+    net.nodes[&node].core.handover_progress(&net.nodes[&node].engine)
 }
 
 #[test]
@@ -43,12 +43,12 @@ fn releases_handed_over_partition_after_delay() {
     apply_layout_to_all(&mut net, &layout_without_node_3());
     assert_eq!(handover_progress(&net, 3).partitions, 1);
     net.run_for(RELEASE_DELAY / 2);
-    assert_eq!(handover_progress(&net, 3), Handover { partitions: 1, unconfirmed: 0 });
+    assert_eq!(handover_progress(&net, 3), HandoverProgress { partitions: 1, unconfirmed: 0 });
     assert_eq!(net.nodes[&3].released_partitions, []);
     net.run_for(RELEASE_DELAY);
     assert_eq!(
         (handover_progress(&net, 3), &*net.nodes[&3].released_partitions),
-        (Handover::default(), &[PARTITION][..])
+        (HandoverProgress::default(), &[PARTITION][..])
     );
     assert!(net.have_all_writes(&[1, 2, 4]));
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use sojourn_model::session::{Partition, ReplicaId};
 
 use super::LEASE_DURATION;
-use crate::core::Core;
+use crate::core::ReplicationCore;
 
 /// How long a local write must still wait before it is acknowledged to the client, and whether it has been
 /// replicated.
@@ -20,7 +20,7 @@ pub struct WriteAckStatus {
     pub is_replicated: bool,
 }
 
-impl Core {
+impl ReplicationCore {
     /// Returns how long the local write with sequence number `seq` must wait before it is acknowledged to the
     /// client. `written_at` must not be earlier than the time at which the write was applied.
     #[must_use]
@@ -31,24 +31,25 @@ impl Core {
         written_at: Duration,
         now: Duration,
     ) -> WriteAckStatus {
-        let me = self.topology.me();
+        let me = self.topology.local_origin();
         let mut status = WriteAckStatus { wait_until: Duration::ZERO, is_replicated: false };
-        for id in self.topology.neighbor_replicas(partition).filter(|id| self.topology.serves(*id, partition))
+        for id in
+            self.topology.neighbor_replicas(partition).filter(|id| self.topology.serves_reads(*id, partition))
         {
             let Some(peer) = self.peers.get(&id) else { continue };
-            if peer.link.is_some() && peer.is_delivered(partition, me, seq) {
+            if peer.link.is_some() && peer.is_entry_delivered(partition, me, seq) {
                 status.is_replicated = true;
                 continue;
             }
             // Also wait for a replica without a lease, as long as it keeps up. This applies backpressure to
             // writers.
             let granted_at = self.leases.neighbors.get(&id).and_then(|neighbor| neighbor.last_granted_at);
-            let since = if self.is_keeping_up(id, now) { Some(written_at) } else { granted_at };
+            let since = if self.is_neighbor_keeping_up(id, now) { Some(written_at) } else { granted_at };
             status.wait_until =
                 status.wait_until.max(since.map_or(Duration::ZERO, |since| since + LEASE_DURATION));
         }
         if !self.leases.neighbors.is_empty() {
-            status.wait_until = status.wait_until.max(self.leases.untracked_leases_until);
+            status.wait_until = status.wait_until.max(self.leases.untracked_leases_expire_at);
         }
         // Grants issued after the write list it, so only earlier leases matter. They all expire within one
         // lease duration.
@@ -58,11 +59,11 @@ impl Core {
 
     /// Returns whether node `id` is keeping up with this node's writes: it is not catching up on them from
     /// the log, and no entry has waited `LEASE_DURATION` for its acknowledgment.
-    pub(super) fn is_keeping_up(&self, id: ReplicaId, now: Duration) -> bool {
+    pub(super) fn is_neighbor_keeping_up(&self, id: ReplicaId, now: Duration) -> bool {
         let Some(link) = self.peers.get(&id).and_then(|peer| peer.link.as_ref()) else { return false };
-        let oldest = link.in_flight.front().into_iter().chain(link.send_queue.front());
-        let me = self.topology.me();
-        link.lagging_since.is_none()
+        let oldest = link.in_flight_entries.front().into_iter().chain(link.send_queue.front());
+        let me = self.topology.local_origin();
+        link.buffer_overflowed_at.is_none()
             && oldest.into_iter().all(|outbound| now.saturating_sub(outbound.queued_at) < LEASE_DURATION)
             && link.catch_up_ranges.keys().all(|(_, origin)| *origin != me)
     }

@@ -34,7 +34,7 @@ use sojourn_model::session::{Origin, Partition, ReplicaId, VersionVector};
 
 pub use acknowledge::WriteAckStatus;
 
-use super::{Core, EventContext, Message, startup_connect_timeout};
+use super::{EventContext, Message, ReplicationCore, startup_connect_timeout};
 use crate::vectors::PartitionVectors;
 
 /// How long a lease permits a node to serve Redis reads from its own copy. This is also the longest time that
@@ -49,29 +49,29 @@ const RENEWAL_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(100);
 /// If a timer fires later than this, the process is assumed to have been suspended. Failure detection then
 /// starts over, because this node could not receive messages in the meantime.
-const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PROCESS_PAUSE_THRESHOLD: Duration = Duration::from_millis(200);
 /// If the process was suspended for longer than this, the node stops acting as the owner that commits Redis
 /// writes. The other nodes of its region may have closed their links and taken over.
-const LONG_PAUSE_MIN: Duration = Duration::from_secs(1);
+const CLAIM_DROPPING_PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 /// How long a node may fail to get a usable read lease from another node of its region before it stops
 /// committing Redis writes.
-const UNUSABLE_GRANTS_TIMEOUT: Duration = Duration::from_millis(400);
+const LEASE_ACQUISITION_TIMEOUT: Duration = Duration::from_millis(400);
 /// The maximum number of lease grants from one node that can wait for their required writes to arrive.
 /// Further grants are merged into the newest one.
-const PENDING_GRANTS_MAX: usize = 4;
+const PENDING_GRANTS_PER_NEIGHBOR_MAX: usize = 4;
 
 /// Asks another node of the region for a lease, which permits the sender to serve Redis reads from its own
 /// copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseRequest {
     /// The send time on the sender's monotonic clock, in microseconds.
-    pub sent_us: u64,
+    pub sent_at_us: u64,
     /// The ID of the sender's claim to own partitions, which means to commit their Redis writes. 0 if the
     /// sender has no claim.
-    pub claim_id: u64,
+    pub ownership_claim_id: u64,
     /// The sender's version vectors for the partitions in which it still lacks writes that an earlier lease
     /// grant required.
-    pub lagging_vectors: PartitionVectors,
+    pub vectors_of_lagging_partitions: PartitionVectors,
 }
 
 /// The response to a [`LeaseRequest`].
@@ -79,24 +79,24 @@ pub struct LeaseRequest {
 pub struct LeaseGrant {
     /// The `sent_at_us` of the lease request. The lease's validity starts at that time, so a slow response
     /// cannot extend it.
-    pub requested_us: u64,
+    pub request_sent_at_us: u64,
     /// Whether the granting node is unable to open connections to the requester. If so, it cannot forward
     /// Redis writes there, so the requester must not own partitions.
-    pub cannot_dial: bool,
+    pub cannot_dial_requester: bool,
     /// Whether the lease is granted. It is denied if the requester is so far behind that the granting node's
     /// writes no longer wait for it.
     pub is_granted: bool,
     /// The ID of the requester's claim to own partitions, as the granting node knew it before this request. 0
     /// if it knew of no claim.
-    pub accepted_claim_id: u64,
+    pub accepted_requester_claim_id: u64,
     /// The ID of the granting node's claim to own partitions, which means to commit their Redis writes. 0 if
     /// it has no claim.
-    pub claim_id: u64,
+    pub grantor_claim_id: u64,
     /// The version of the layout (assignment of partitions to nodes) that the granting node currently uses
     /// for reads.
     pub layout_version: u64,
     /// A hash of how the region's partitions are assigned to nodes, as the granting node sees it.
-    pub placement_hash: u64,
+    pub region_placement_hash: u64,
     /// The region's writes that the requester must have before it uses the lease. Includes only the changes
     /// since the last grant on this link.
     pub required_writes: PartitionVectors,
@@ -108,13 +108,13 @@ pub struct LeaseGrant {
 pub struct LeaseState {
     /// The time until which this node's replicas are guaranteed to have every acknowledged write of the
     /// region.
-    pub read_until: Duration,
+    pub may_read_until: Duration,
     /// The time until which this node may commit Redis writes for the partitions that it owns.
-    pub write_until: Duration,
+    pub may_write_until: Duration,
     /// The time until which leases are renewed without further client activity.
-    pub renew_until: Duration,
+    pub renew_leases_until: Duration,
     /// The nodes of the region that have claimed the right to commit Redis writes, in ascending order.
-    pub claimants: Vec<ReplicaId>,
+    pub ownership_claimants: Vec<ReplicaId>,
     /// The connected nodes of this region that run an older release without read leases, in ascending order.
     pub nodes_without_lease_support: Vec<ReplicaId>,
 }
@@ -122,20 +122,20 @@ pub struct LeaseState {
 /// This node's claim to commit Redis writes, and the read leases that it exchanges with each other node of
 /// its region.
 #[derive(Debug)]
-pub(super) struct Leases {
+pub(super) struct LeaseTracker {
     neighbors: BTreeMap<ReplicaId, NeighborLeaseState>,
-    is_serving: bool,
+    is_serving_requests: bool,
     /// The ID of this node's current claim to own partitions, which means to commit their Redis writes. 0 if
     /// it has no claim.
-    claim_id: u64,
-    last_claim_id: u64,
-    renew_until: Duration,
+    ownership_claim_id: u64,
+    last_issued_claim_id: u64,
+    renew_leases_until: Duration,
     next_renewal_at: Duration,
     /// The monotonic time at which this process started, or last resumed after being suspended.
-    awake_since: Duration,
+    started_or_resumed_at: Duration,
     /// The monotonic time by which all leases expire that this node granted before it restarted, or before
     /// the region's partitions were reassigned.
-    untracked_leases_until: Duration,
+    untracked_leases_expire_at: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -144,14 +144,14 @@ struct NeighborLeaseState {
     is_down: bool,
     /// Whether the neighboring node's last lease grant on this link reported that it cannot open connections
     /// to this node.
-    cannot_dial: bool,
+    cannot_dial_this_node: bool,
     /// The ID of the neighboring node's claim to commit Redis writes, or 0 if it has no claim. `None` means
     /// unknown, in which case the node is assumed to have a claim.
-    claim_id: Option<u64>,
+    ownership_claim_id: Option<u64>,
     /// The monotonic time at which this node last granted the neighboring node a read lease.
     last_granted_at: Option<Duration>,
     /// The writes that this node's earlier lease grants on this link have required. Later grants omit them.
-    listed_writes: PartitionVectors,
+    writes_listed_in_sent_grants: PartitionVectors,
     /// The newest lease from the neighboring node whose required writes have all arrived.
     active_lease: Option<ReceivedGrant>,
     /// The received lease grants that are not yet in effect, oldest first, each with the writes that must
@@ -159,7 +159,7 @@ struct NeighborLeaseState {
     pending_grants: VecDeque<(ReceivedGrant, PartitionVectors)>,
     /// The monotonic time at which this node sent its oldest unanswered lease request to the neighboring
     /// node.
-    unanswered_since: Option<Duration>,
+    request_unanswered_since: Option<Duration>,
     /// The monotonic time since which the neighboring node has responded to lease requests without any
     /// response resulting in a valid lease.
     grants_unusable_since: Option<Duration>,
@@ -169,37 +169,38 @@ struct NeighborLeaseState {
 struct ReceivedGrant {
     /// The monotonic time at which the lease expires, or zero if the lease was denied or cannot be used.
     expires_at: Duration,
-    accepted_claim_id: u64,
-    withdraws_claim: bool,
+    accepted_requester_claim_id: u64,
+    withdraws_grantor_claim: bool,
 }
 
-impl Leases {
+impl LeaseTracker {
     pub(super) fn new(now: Duration) -> Self {
         Self {
             neighbors: BTreeMap::new(),
-            is_serving: false,
-            claim_id: 0,
-            last_claim_id: 0,
-            renew_until: Duration::ZERO,
+            is_serving_requests: false,
+            ownership_claim_id: 0,
+            last_issued_claim_id: 0,
+            renew_leases_until: Duration::ZERO,
             next_renewal_at: now,
-            awake_since: now,
-            untracked_leases_until: now + LEASE_DURATION,
+            started_or_resumed_at: now,
+            untracked_leases_expire_at: now + LEASE_DURATION,
         }
     }
 
     /// Returns the monotonic time of the next lease renewal, or `Duration::MAX` if no renewal is needed.
-    pub(super) fn wake_at(&self) -> Duration {
+    pub(super) fn next_renewal_time(&self) -> Duration {
         if self.needs_renewal(self.next_renewal_at) { self.next_renewal_at } else { Duration::MAX }
     }
 
     fn needs_renewal(&self, now: Duration) -> bool {
         // A serving node without a claim needs leases even without clients, because it can claim ownership
         // only while it has them.
-        !self.neighbors.is_empty() && (now < self.renew_until || self.is_serving && self.claim_id == 0)
+        !self.neighbors.is_empty()
+            && (now < self.renew_leases_until || self.is_serving_requests && self.ownership_claim_id == 0)
     }
 }
 
-impl Core {
+impl ReplicationCore {
     /// Returns the other members of this node's region.
     pub(super) fn neighbors(&self) -> impl Iterator<Item = ReplicaId> {
         self.leases.neighbors.keys().copied()
@@ -214,49 +215,57 @@ impl Core {
         // from other regions.
         let current_until = self.serving_deadline();
         let mut state = LeaseState {
-            read_until: current_until,
-            write_until: if leases.claim_id == 0 { Duration::ZERO } else { current_until },
-            renew_until: if leases.neighbors.is_empty() { Duration::MAX } else { leases.renew_until },
+            may_read_until: current_until,
+            may_write_until: if leases.ownership_claim_id == 0 { Duration::ZERO } else { current_until },
+            renew_leases_until: if leases.neighbors.is_empty() {
+                Duration::MAX
+            } else {
+                leases.renew_leases_until
+            },
             ..LeaseState::default()
         };
-        state.claimants.extend((leases.claim_id != 0).then_some(self.topology.me().replica));
+        state
+            .ownership_claimants
+            .extend((leases.ownership_claim_id != 0).then_some(self.topology.local_origin().replica));
         for (id, neighbor) in leases.neighbors.iter().filter(|(_, neighbor)| !neighbor.is_down) {
             if neighbor.lacks_lease_support {
                 state.nodes_without_lease_support.extend(self.is_connected(*id).then_some(*id));
                 continue;
             }
-            if neighbor.claim_id != Some(0) {
-                state.claimants.push(*id);
+            if neighbor.ownership_claim_id != Some(0) {
+                state.ownership_claimants.push(*id);
             } else if !self.is_connected(*id) {
                 // The neighbor withdrew its claim and shut down cleanly. It acknowledges no more writes, and
                 // this node has its last ones.
                 continue;
             }
             let until = neighbor.active_lease.map_or(Duration::ZERO, |lease| lease.expires_at);
-            let is_claim_accepted =
-                neighbor.active_lease.is_some_and(|lease| lease.accepted_claim_id == leases.claim_id);
-            state.read_until = state.read_until.min(until);
-            state.write_until = state.write_until.min(if is_claim_accepted { until } else { Duration::ZERO });
+            let is_claim_accepted = neighbor
+                .active_lease
+                .is_some_and(|lease| lease.accepted_requester_claim_id == leases.ownership_claim_id);
+            state.may_read_until = state.may_read_until.min(until);
+            state.may_write_until =
+                state.may_write_until.min(if is_claim_accepted { until } else { Duration::ZERO });
         }
-        state.claimants.sort_unstable();
+        state.ownership_claimants.sort_unstable();
         state
     }
 
     /// Updates the set of nodes with which this node exchanges leases. If `is_new_placement` is `true`, the
     /// region's partitions were reassigned, which invalidates all leases.
-    pub(super) fn update_neighbors(&mut self, is_new_placement: bool, now: Duration) {
+    pub(super) fn update_lease_neighbors(&mut self, is_new_placement: bool, now: Duration) {
         let topology = &self.topology;
         let is_neighbor = |id: &ReplicaId| topology.region_of(*id) == Some(topology.region());
         self.leases.neighbors.retain(|id, _| is_neighbor(id));
         for id in topology.peers().into_iter().filter(is_neighbor) {
             let neighbor = self.leases.neighbors.entry(id).or_default();
             if is_new_placement {
-                neighbor.listed_writes.clear();
+                neighbor.writes_listed_in_sent_grants.clear();
                 neighbor.active_lease = None;
                 neighbor.pending_grants.iter_mut().for_each(|(grant, _)| grant.expires_at = Duration::ZERO);
                 if let Some(granted_at) = neighbor.last_granted_at {
-                    self.leases.untracked_leases_until =
-                        self.leases.untracked_leases_until.max(granted_at + LEASE_DURATION);
+                    self.leases.untracked_leases_expire_at =
+                        self.leases.untracked_leases_expire_at.max(granted_at + LEASE_DURATION);
                 }
             }
         }
@@ -265,17 +274,17 @@ impl Core {
 
     /// Resets the lease state for node `id` after its link has opened or closed. Pending grants are
     /// discarded, because the writes that they require may have been lost with the old link.
-    pub(super) fn reset_neighbor(&mut self, id: ReplicaId, is_linked: bool, now: Duration) {
+    pub(super) fn reset_neighbor_lease_state(&mut self, id: ReplicaId, is_linked: bool, now: Duration) {
         let Some(neighbor) = self.leases.neighbors.get_mut(&id) else { return };
-        neighbor.listed_writes.clear();
+        neighbor.writes_listed_in_sent_grants.clear();
         neighbor.pending_grants.clear();
-        neighbor.unanswered_since = None;
+        neighbor.request_unanswered_since = None;
         neighbor.grants_unusable_since = None;
-        neighbor.cannot_dial = false;
+        neighbor.cannot_dial_this_node = false;
         if is_linked {
             // The neighbor may have restarted, and then its claim IDs start from 1 again. Treat its old claim
             // as unknown.
-            neighbor.claim_id = neighbor.claim_id.filter(|claim| *claim == 0);
+            neighbor.ownership_claim_id = neighbor.ownership_claim_id.filter(|claim| *claim == 0);
             neighbor.active_lease = None;
             neighbor.is_down = false;
             self.leases.next_renewal_at = now;
@@ -288,13 +297,13 @@ impl Core {
         }
     }
 
-    pub(super) fn set_serving(&mut self, is_serving: bool, context: &mut EventContext<'_>) {
-        self.leases.is_serving = is_serving;
+    pub(super) fn on_serving_status_changed(&mut self, is_serving: bool, context: &mut EventContext<'_>) {
+        self.leases.is_serving_requests = is_serving;
         self.renew_leases(context);
     }
 
     pub(super) fn on_leases_needed(&mut self, context: &mut EventContext<'_>) {
-        self.leases.renew_until = context.now + RENEWAL_IDLE_TIMEOUT;
+        self.leases.renew_leases_until = context.now + RENEWAL_IDLE_TIMEOUT;
         self.renew_leases(context);
     }
 
@@ -302,28 +311,31 @@ impl Core {
     /// `scheduled_at` is when the timer should have fired.
     pub(super) fn tick_leases(&mut self, scheduled_at: Duration, context: &mut EventContext<'_>) {
         let timer_delay = context.now.saturating_sub(scheduled_at);
-        if timer_delay > PAUSE_MIN {
-            self.leases.awake_since = context.now;
+        if timer_delay > PROCESS_PAUSE_THRESHOLD {
+            self.leases.started_or_resumed_at = context.now;
         }
-        if timer_delay > LONG_PAUSE_MIN && !self.leases.neighbors.is_empty() {
-            self.leases.claim_id = 0;
+        if timer_delay > CLAIM_DROPPING_PAUSE_THRESHOLD && !self.leases.neighbors.is_empty() {
+            self.leases.ownership_claim_id = 0;
         }
         self.detect_down_neighbors(context.now);
         self.renew_leases(context);
     }
 
     fn detect_down_neighbors(&mut self, now: Duration) {
-        let awake_since = self.leases.awake_since;
+        let awake_since = self.leases.started_or_resumed_at;
         let has_passed = |since: Duration, wait| now.saturating_sub(since.max(awake_since)) >= wait;
         // A node without a claim has just started or resumed. Wait longer, because its neighbors may be
         // running and still connecting.
-        let unlinked_wait =
-            if self.leases.claim_id == 0 { startup_connect_timeout(&self.config) } else { NEIGHBOR_TIMEOUT };
+        let unlinked_wait = if self.leases.ownership_claim_id == 0 {
+            startup_connect_timeout(&self.config)
+        } else {
+            NEIGHBOR_TIMEOUT
+        };
         let mut silent = Vec::new();
         let mut responsive = 0;
         for (id, neighbor) in &mut self.leases.neighbors {
             let Some(peer) = self.peers.get(id) else { continue };
-            match (&peer.link, neighbor.unanswered_since) {
+            match (&peer.link, neighbor.request_unanswered_since) {
                 (None, _) => neighbor.is_down |= has_passed(peer.disconnected_since, unlinked_wait),
                 (Some(link), Some(requested_at))
                     if has_passed(requested_at.max(link.last_message_at), NEIGHBOR_TIMEOUT) =>
@@ -341,7 +353,7 @@ impl Core {
     }
 
     fn renew_leases(&mut self, context: &mut EventContext<'_>) {
-        self.update_claim(context);
+        self.update_ownership_claim(context);
         if context.now < self.leases.next_renewal_at || !self.leases.needs_renewal(context.now) {
             return;
         }
@@ -353,17 +365,18 @@ impl Core {
 
     /// Updates this node's claim to commit Redis writes. Withdraws the claim if the node cannot commit them.
     /// Makes a new claim once it can, and has read leases from the other nodes of its region.
-    pub(super) fn update_claim(&mut self, context: &mut EventContext<'_>) {
+    pub(super) fn update_ownership_claim(&mut self, context: &mut EventContext<'_>) {
         let is_behind = |neighbor: &NeighborLeaseState| {
-            let is_long = |since| context.now.saturating_sub(since) > UNUSABLE_GRANTS_TIMEOUT;
-            !neighbor.is_down && (neighbor.cannot_dial || neighbor.grants_unusable_since.is_some_and(is_long))
+            let is_long = |since| context.now.saturating_sub(since) > LEASE_ACQUISITION_TIMEOUT;
+            !neighbor.is_down
+                && (neighbor.cannot_dial_this_node || neighbor.grants_unusable_since.is_some_and(is_long))
         };
-        let may_own = self.leases.is_serving && context.now < self.serving_deadline();
+        let may_own = self.leases.is_serving_requests && context.now < self.serving_deadline();
         if !may_own || self.leases.neighbors.values().any(is_behind) {
-            self.leases.claim_id = 0;
-        } else if self.leases.claim_id == 0 && context.now < self.lease_state().read_until {
-            self.leases.last_claim_id += 1;
-            self.leases.claim_id = self.leases.last_claim_id;
+            self.leases.ownership_claim_id = 0;
+        } else if self.leases.ownership_claim_id == 0 && context.now < self.lease_state().may_read_until {
+            self.leases.last_issued_claim_id += 1;
+            self.leases.ownership_claim_id = self.leases.last_issued_claim_id;
             for id in self.leases.neighbors.keys().copied().collect::<Vec<_>>() {
                 self.request_lease(id, context);
             }
@@ -376,34 +389,38 @@ impl Core {
         if neighbor.lacks_lease_support || !is_linked {
             return;
         }
-        neighbor.unanswered_since.get_or_insert(context.now);
+        neighbor.request_unanswered_since.get_or_insert(context.now);
         let lagging_partitions = neighbor.pending_grants.iter().flat_map(|(_, listed)| listed.keys());
-        let lagging_vectors = lagging_partitions
+        let vectors_of_lagging_partitions = lagging_partitions
             .map(|partition| (*partition, context.local_state.vector(*partition)))
             .collect();
-        let sent_us = u64::try_from(context.now.as_micros()).unwrap_or(u64::MAX);
-        context.send(
+        let sent_at_us = u64::try_from(context.now.as_micros()).unwrap_or(u64::MAX);
+        context.send_message(
             to,
-            Message::LeaseRequest(LeaseRequest { sent_us, claim_id: self.leases.claim_id, lagging_vectors }),
+            Message::LeaseRequest(LeaseRequest {
+                sent_at_us,
+                ownership_claim_id: self.leases.ownership_claim_id,
+                vectors_of_lagging_partitions,
+            }),
         );
     }
 
-    pub(super) fn grant_lease(
+    pub(super) fn on_lease_request(
         &mut self,
         to: ReplicaId,
         request: LeaseRequest,
         context: &mut EventContext<'_>,
     ) {
-        self.send_writes_of_failed_nodes(to, &request.lagging_vectors, context);
+        self.send_writes_of_failed_nodes(to, &request.vectors_of_lagging_partitions, context);
         // Grant a lease only to a neighbor that keeps up, because local writes wait for lease holders. A node
         // without a claim accepts no such writes, so it always grants.
-        let is_granted = self.leases.claim_id == 0 || self.is_keeping_up(to, context.now);
+        let is_granted = self.leases.ownership_claim_id == 0 || self.is_neighbor_keeping_up(to, context.now);
         let shared = self.peers.get(&to).map_or(&[][..], |peer| &peer.shared_partitions);
         let Some(neighbor) = self.leases.neighbors.get_mut(&to) else { return };
         // Echo a new claim only in the next grant. By then, the driver has published the claim, and no write
         // under the previous owner is in progress.
-        let accepted_claim_id = neighbor.claim_id.unwrap_or(0);
-        neighbor.record_claim(request.claim_id);
+        let accepted_requester_claim_id = neighbor.ownership_claim_id.unwrap_or(0);
+        neighbor.record_ownership_claim(request.ownership_claim_id);
         neighbor.is_down = false;
         if is_granted {
             neighbor.last_granted_at = Some(context.now);
@@ -412,7 +429,7 @@ impl Core {
             |origin: &Origin| self.topology.region_of(origin.replica) == Some(self.topology.region());
         let mut required_writes = PartitionVectors::new();
         for partition in shared {
-            let listed = neighbor.listed_writes.entry(*partition).or_default();
+            let listed = neighbor.writes_listed_in_sent_grants.entry(*partition).or_default();
             let mut local = context.local_state.vector(*partition);
             local.dots.retain(|origin, _| is_local(origin));
             let is_new = |(origin, seq): &(&Origin, &u64)| **seq > listed.get(origin);
@@ -425,20 +442,20 @@ impl Core {
             }
         }
         let grant = LeaseGrant {
-            requested_us: request.sent_us,
-            cannot_dial: self
+            request_sent_at_us: request.sent_at_us,
+            cannot_dial_requester: self
                 .peers
                 .get(&to)
                 .and_then(|peer| peer.link.as_ref())
                 .is_some_and(|link| !link.is_dialable),
             is_granted,
-            accepted_claim_id,
-            claim_id: self.leases.claim_id,
+            accepted_requester_claim_id,
+            grantor_claim_id: self.leases.ownership_claim_id,
             layout_version: self.topology.serving_layout_version(),
-            placement_hash: self.topology.placement_hash(),
+            region_placement_hash: self.topology.region_placement_hash(),
             required_writes,
         };
-        context.send(to, Message::LeaseGrant(grant));
+        context.send_message(to, Message::LeaseGrant(grant));
     }
 
     /// Immediately sends node `to` the writes that it lacks from failed nodes of this region. Gossip would
@@ -470,7 +487,7 @@ impl Core {
                 }
             }
         }
-        self.flush(to, context);
+        self.send_queued_entries(to, context);
     }
 
     pub(super) fn on_lease_grant(
@@ -480,21 +497,22 @@ impl Core {
         context: &mut EventContext<'_>,
     ) {
         let version = self.topology.serving_layout_version();
-        let local_claim_id = self.leases.claim_id;
+        let local_claim_id = self.leases.ownership_claim_id;
         let Some(neighbor) = self.leases.neighbors.get_mut(&from) else { return };
-        let requested_at = Duration::from_micros(grant.requested_us).min(context.now);
+        let requested_at = Duration::from_micros(grant.request_sent_at_us).min(context.now);
         // Accept either match: neighbors learn of a layout at different times, and most layout changes affect
         // only one region.
-        let is_same_placement =
-            grant.layout_version == version || grant.placement_hash == self.topology.placement_hash();
+        let is_same_placement = grant.layout_version == version
+            || grant.region_placement_hash == self.topology.region_placement_hash();
         // Under an older placement the grantor may still write partitions that it no longer owns, unless it claims nothing.
-        let is_compatible = is_same_placement || grant.layout_version < version && grant.claim_id == 0;
+        let is_compatible =
+            is_same_placement || grant.layout_version < version && grant.grantor_claim_id == 0;
         let expires_at =
             if grant.is_granted && is_compatible { requested_at + LEASE_DURATION } else { Duration::ZERO };
-        neighbor.record_claim(grant.claim_id);
-        neighbor.cannot_dial = grant.cannot_dial;
+        neighbor.record_ownership_claim(grant.grantor_claim_id);
+        neighbor.cannot_dial_this_node = grant.cannot_dial_requester;
         neighbor.is_down = false;
-        neighbor.unanswered_since = None;
+        neighbor.request_unanswered_since = None;
         // If the grantor has an outdated layout, the unusable grant is its fault, so this node keeps its
         // claim.
         if is_same_placement || grant.layout_version > version {
@@ -502,10 +520,10 @@ impl Core {
         }
         let next = ReceivedGrant {
             expires_at,
-            accepted_claim_id: grant.accepted_claim_id,
-            withdraws_claim: grant.claim_id == 0,
+            accepted_requester_claim_id: grant.accepted_requester_claim_id,
+            withdraws_grantor_claim: grant.grantor_claim_id == 0,
         };
-        let is_full = neighbor.pending_grants.len() >= PENDING_GRANTS_MAX;
+        let is_full = neighbor.pending_grants.len() >= PENDING_GRANTS_PER_NEIGHBOR_MAX;
         match neighbor.pending_grants.back_mut().filter(|_| is_full) {
             Some((last, listed)) => {
                 *last = next;
@@ -516,7 +534,7 @@ impl Core {
             None => neighbor.pending_grants.push_back((next, grant.required_writes)),
         }
         // The grantor echoes a new claim only in its second grant, so request that grant immediately.
-        if local_claim_id != 0 && grant.accepted_claim_id != local_claim_id {
+        if local_claim_id != 0 && grant.accepted_requester_claim_id != local_claim_id {
             self.request_lease(from, context);
         }
         self.activate_pending_grants(context);
@@ -524,9 +542,10 @@ impl Core {
 
     /// Puts received leases into effect once all writes that they require have arrived.
     pub(super) fn activate_pending_grants(&mut self, context: &mut EventContext<'_>) {
-        let me = self.topology.me().replica;
+        let me = self.topology.local_origin().replica;
         let is_lacking = |partition: &Partition, listed: &mut VersionVector| {
-            self.topology.serves(me, *partition) && context.local_state.count_missing(*partition, listed) > 0
+            self.topology.serves_reads(me, *partition)
+                && context.local_state.count_missing(*partition, listed) > 0
         };
         let mut has_new_lease = false;
         for neighbor in self.leases.neighbors.values_mut() {
@@ -539,8 +558,8 @@ impl Core {
                 }
                 let grant = *grant;
                 neighbor.pending_grants.pop_front();
-                if grant.withdraws_claim {
-                    neighbor.claim_id = Some(0);
+                if grant.withdraws_grantor_claim {
+                    neighbor.ownership_claim_id = Some(0);
                 }
                 if grant.expires_at > context.now {
                     neighbor.active_lease = Some(grant);
@@ -550,7 +569,7 @@ impl Core {
             }
         }
         if has_new_lease {
-            self.update_claim(context);
+            self.update_ownership_claim(context);
         }
     }
 }
@@ -558,10 +577,10 @@ impl Core {
 impl NeighborLeaseState {
     /// Records the neighboring node's claim to commit Redis writes. The claim takes effect immediately, and
     /// overrides any withdrawal in a pending lease grant. Ignores a `claim` of 0, which means no claim.
-    fn record_claim(&mut self, claim: u64) {
+    fn record_ownership_claim(&mut self, claim: u64) {
         if claim != 0 {
-            self.claim_id = Some(claim);
-            self.pending_grants.iter_mut().for_each(|(grant, _)| grant.withdraws_claim = false);
+            self.ownership_claim_id = Some(claim);
+            self.pending_grants.iter_mut().for_each(|(grant, _)| grant.withdraws_grantor_claim = false);
         }
     }
 }

@@ -19,7 +19,7 @@ fn cluster_with_leases(seed: u64, regions: &[u16]) -> TestCluster {
     let mut net = TestCluster::new(seed, regions, &ReplicationConfig::default());
     net.connect_all();
     for node in NODES {
-        net.handle_event(node, Event::ServingChanged(true));
+        net.handle_event(node, Event::ServingStatusChanged(true));
     }
     run_with_leases_for(&mut net, Duration::from_secs(1));
     net
@@ -44,13 +44,13 @@ fn run_with_leases_for(net: &mut TestCluster, time: Duration) {
 fn eligible_writers(net: &TestCluster) -> Vec<u16> {
     let may_write = |node: &u16| {
         let state = net.nodes[node].core.lease_state();
-        net.now < state.write_until && state.claimants.first() == Some(&ReplicaId(*node))
+        net.now < state.may_write_until && state.ownership_claimants.first() == Some(&ReplicaId(*node))
     };
     NODES.into_iter().filter(may_write).collect()
 }
 
 fn eligible_readers(net: &TestCluster) -> Vec<u16> {
-    NODES.into_iter().filter(|node| net.now < net.nodes[node].core.lease_state().read_until).collect()
+    NODES.into_iter().filter(|node| net.now < net.nodes[node].core.lease_state().may_read_until).collect()
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn reordering_replicas_invalidates_leases() {
     assert_eq!(eligible_readers(&net), [1, 3]);
     for _ in 0..100 {
         run_with_leases_for(&mut net, Duration::from_millis(10));
-        let may_write = |node: u16| net.now < net.nodes[&node].core.lease_state().write_until;
+        let may_write = |node: u16| net.now < net.nodes[&node].core.lease_state().may_write_until;
         assert!(!(may_write(1) && may_write(2)), "each node is the owner in its own layout");
     }
 }

@@ -14,9 +14,9 @@ use crate::vectors::PartitionVectors;
 pub(super) struct CatchUpTarget {
     pub(super) vectors: PartitionVectors,
     /// The monotonic time at which this node learned that it lacks the target's entries.
-    pub(super) noticed_at: Duration,
+    pub(super) noticed_missing_at: Duration,
     /// The earliest monotonic time at which the missing entries may have been written.
-    pub(super) written_after: Duration,
+    pub(super) earliest_write_time: Duration,
     /// Whether a node that has just started or resumed must receive these entries before it serves requests.
     pub(super) blocks_recovery: bool,
 }
@@ -26,17 +26,22 @@ pub(super) struct CatchUpTarget {
 ///
 /// The older snapshot stays fixed, so that this node can reach it even under constant writes. All later
 /// snapshots are merged into the second one.
-pub(super) struct Backlog {
+pub(super) struct CatchUpBacklog {
     pub(super) oldest_target: CatchUpTarget,
     next_target: Option<CatchUpTarget>,
     /// The number of entries in `oldest_target` that were missing at the last progress check.
-    missing_at_last_tick: u64,
-    stalled_for: Duration,
+    missing_count_at_last_check: u64,
+    time_without_progress: Duration,
 }
 
-impl Backlog {
+impl CatchUpBacklog {
     pub(super) fn new(oldest_target: CatchUpTarget) -> Self {
-        Self { oldest_target, next_target: None, missing_at_last_tick: u64::MAX, stalled_for: Duration::ZERO }
+        Self {
+            oldest_target,
+            next_target: None,
+            missing_count_at_last_check: u64::MAX,
+            time_without_progress: Duration::ZERO,
+        }
     }
 
     pub(super) fn add_target(&mut self, target: CatchUpTarget) {
@@ -73,7 +78,7 @@ impl Backlog {
         }
     }
 
-    pub(super) fn count_missing(&self, local_state: &dyn LocalState) -> u64 {
+    pub(super) fn count_missing_entries(&self, local_state: &dyn LocalState) -> u64 {
         let counts = self
             .oldest_target
             .vectors
@@ -85,13 +90,14 @@ impl Backlog {
     /// Updates and returns how long none of the oldest missing entries has arrived. Adds `elapsed` if no
     /// entry has arrived since the last call, and resets the time to zero otherwise.
     pub(super) fn update_stall_time(&mut self, local_state: &dyn LocalState, elapsed: Duration) -> Duration {
-        let missing = self.count_missing(local_state);
-        let has_advanced = missing < std::mem::replace(&mut self.missing_at_last_tick, missing);
-        self.stalled_for = if has_advanced { Duration::ZERO } else { self.stalled_for + elapsed };
-        self.stalled_for
+        let missing = self.count_missing_entries(local_state);
+        let has_advanced = missing < std::mem::replace(&mut self.missing_count_at_last_check, missing);
+        self.time_without_progress =
+            if has_advanced { Duration::ZERO } else { self.time_without_progress + elapsed };
+        self.time_without_progress
     }
 
-    pub(super) fn retain(&mut self, mut keep: impl FnMut(Partition, Dot) -> bool) {
+    pub(super) fn retain_target_entries(&mut self, mut keep: impl FnMut(Partition, Dot) -> bool) {
         for target in std::iter::once(&mut self.oldest_target).chain(&mut self.next_target) {
             for (partition, vector) in &mut target.vectors {
                 vector.dots.retain(|origin, seq| keep(*partition, Dot { origin: *origin, seq: *seq }));

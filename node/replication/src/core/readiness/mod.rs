@@ -1,10 +1,10 @@
 //! Decides whether this node's local data is up to date enough to serve.
 //!
-//! A node serves its local data until [`Core::serving_deadline`], which each tick extends. It does not serve:
+//! A node serves its local data until [`ReplicationCore::serving_deadline`], which each tick extends. It does not serve:
 //!
 //! - **after a start or a pause**, until it has every entry that each reachable peer had when their link
 //!   opened. Peers that do not connect in time are ignored, so a partitioned region still serves;
-//! - **when it falls behind**, which means that it has known for [`LAG_MAX`] that it lacks writes of a
+//! - **when it falls behind**, which means that it has known for [`SERVING_LAG_MAX`] that it lacks writes of a
 //!   neighbor.
 //!
 //! A paused process cannot extend the deadline, so it serves nothing stale after resuming, even before its
@@ -25,80 +25,84 @@ use std::time::Duration;
 
 use sojourn_model::session::{Dot, Origin, Partition, ReplicaId};
 
-use self::backlog::{Backlog, CatchUpTarget};
+use self::backlog::{CatchUpBacklog, CatchUpTarget};
 use super::{
-    CloseReason, Core, Effect, EventContext, LocalState, Message, link_silence_max, startup_connect_timeout,
+    CloseReason, Effect, EventContext, LocalState, Message, ReplicationCore, link_silence_timeout,
+    startup_connect_timeout,
 };
 use crate::config::ReplicationConfig;
 use crate::vectors::PartitionVectors;
 
 /// How long a node may keep serving its local data after it learns that it lacks writes from another node of
 /// its region.
-pub(super) const LAG_MAX: Duration = Duration::from_secs(1);
+pub(super) const SERVING_LAG_MAX: Duration = Duration::from_secs(1);
 
 /// How long this node waits for missing log entries while none of them arrives. After that, they no longer
 /// keep it from serving.
-const STALL_MAX: Duration = Duration::from_secs(5);
+const CATCH_UP_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The shortest time between two timer events that counts as a process pause, regardless of the heartbeat
 /// settings. Shorter delays are ordinary scheduling noise.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PROCESS_PAUSE_THRESHOLD_MIN: Duration = Duration::from_secs(2);
 
 /// Tracks whether this node's local data is recent enough to serve requests.
 pub(super) struct Readiness {
-    recovery: Option<Recovery>,
+    recovery_phase: Option<RecoveryPhase>,
     last_tick_at: Duration,
     /// The log entries that this node is known to lack, grouped by the peer that reported having them.
-    backlogs: BTreeMap<ReplicaId, Backlog>,
+    missing_entries_by_peer: BTreeMap<ReplicaId, CatchUpBacklog>,
     /// The first missing sequence number of each partition and origin (writing node) whose entries this node
     /// has stopped waiting for. Once that entry arrives, the node waits for the origin's entries again.
-    abandoned_ranges: BTreeMap<(Partition, Origin), u64>,
+    abandoned_range_start_seqs: BTreeMap<(Partition, Origin), u64>,
     /// The last value that was emitted in [`Effect::SetServingDeadline`], kept so that only changes are
     /// emitted.
-    last_emitted_deadline: Option<Duration>,
+    last_emitted_serving_deadline: Option<Duration>,
 }
 
 /// The phase after a process start or pause, during which the node catches up with its peers and does not
 /// serve requests.
-struct Recovery {
+struct RecoveryPhase {
     /// The time at which the node stops waiting for peers that have not connected.
-    connect_deadline: Duration,
+    peer_connect_deadline: Duration,
     /// The peers that have sent their version vectors since the recovery began.
-    reported_peers: BTreeSet<ReplicaId>,
+    peers_that_sent_vectors: BTreeSet<ReplicaId>,
 }
 
 impl Readiness {
     pub(super) fn new(config: &ReplicationConfig, now: Duration) -> Self {
         Self {
-            recovery: Some(Recovery {
-                connect_deadline: now + startup_connect_timeout(config),
-                reported_peers: BTreeSet::new(),
+            recovery_phase: Some(RecoveryPhase {
+                peer_connect_deadline: now + startup_connect_timeout(config),
+                peers_that_sent_vectors: BTreeSet::new(),
             }),
             last_tick_at: now,
-            backlogs: BTreeMap::new(),
-            abandoned_ranges: BTreeMap::new(),
-            last_emitted_deadline: None,
+            missing_entries_by_peer: BTreeMap::new(),
+            abandoned_range_start_seqs: BTreeMap::new(),
+            last_emitted_serving_deadline: None,
         }
     }
 }
 
-impl Core {
+impl ReplicationCore {
     /// Returns the monotonic time until which this node may serve its local data.
     #[must_use]
     pub fn serving_deadline(&self) -> Duration {
         if self.peers.is_empty() || sojourn_model::injected_bug!(ReturningNodeServesEarly) {
             return Duration::MAX;
         }
-        if self.readiness.recovery.is_some() {
+        if self.readiness.recovery_phase.is_some() {
             return Duration::ZERO;
         }
         // Only a neighbor's backlog limits the deadline. Lag behind other regions is reported by
         // `replication_lag` instead.
-        let neighbor_backlogs =
-            self.readiness.backlogs.iter().filter(|(peer, _)| self.topology.is_neighbor(**peer));
+        let neighbor_backlogs = self
+            .readiness
+            .missing_entries_by_peer
+            .iter()
+            .filter(|(peer, _)| self.topology.is_neighbor(**peer));
         neighbor_backlogs
-            .map(|(_, backlog)| backlog.oldest_target.noticed_at + LAG_MAX)
-            .fold(self.pause_deadline(), Duration::min)
+            .map(|(_, backlog)| backlog.oldest_target.noticed_missing_at + SERVING_LAG_MAX)
+            .fold(self.pause_detection_deadline(), Duration::min)
     }
 
     /// Returns the maximum age of the writes that this node may be missing. Load balancers use this value to
@@ -113,28 +117,31 @@ impl Core {
             let Some(region) = self.topology.region_of(*id) else { continue };
             let is_linked = peer.link.as_ref().is_some_and(|link| link.has_received_vectors);
             let newest = last_contact.entry(region).or_default();
-            *newest = (*newest).max(if is_linked { now } else { peer.previous_link_last_message_at });
+            *newest = (*newest).max(if is_linked { now } else { peer.last_contact_before_disconnect_at });
         }
         let mut last_contact: Vec<Duration> = last_contact.into_values().collect();
         last_contact.sort_unstable();
         // The upper median is in the past only if more than half of the regions are unreachable.
         let median_contact = last_contact.get(last_contact.len() / 2).copied().unwrap_or(now);
-        let missing_since =
-            self.readiness.backlogs.values().map(|backlog| backlog.oldest_target.written_after);
+        let missing_since = self
+            .readiness
+            .missing_entries_by_peer
+            .values()
+            .map(|backlog| backlog.oldest_target.earliest_write_time);
         now.saturating_sub(missing_since.fold(median_contact, Duration::min))
     }
 
     /// Returns the monotonic time by which the next periodic timer event must run. If it runs later, the
     /// process is considered to have been paused.
-    fn pause_deadline(&self) -> Duration {
-        self.readiness.last_tick_at + link_silence_max(&self.config).max(PAUSE_MIN)
+    fn pause_detection_deadline(&self) -> Duration {
+        self.readiness.last_tick_at + link_silence_timeout(&self.config).max(PROCESS_PAUSE_THRESHOLD_MIN)
     }
 
     /// If the process was suspended, closes all links and stops serving until this node has caught up again.
     /// Messages that were queued during the pause are stale, whereas new links start with the peers' current
     /// version vectors.
     pub(super) fn recover_if_paused(&mut self, context: &mut EventContext<'_>) {
-        if context.now < self.pause_deadline() {
+        if context.now < self.pause_detection_deadline() {
             return;
         }
         let links: Vec<(ReplicaId, u64)> =
@@ -142,80 +149,86 @@ impl Core {
         links.iter().for_each(|(peer, link)| self.on_disconnected(*peer, *link, context));
         let closed = links.into_iter().map(|(peer, _)| Effect::Close { peer, reason: CloseReason::Paused });
         context.effects.extend(closed);
-        let last_emitted_deadline = self.readiness.last_emitted_deadline;
-        self.readiness = Readiness { last_emitted_deadline, ..Readiness::new(&self.config, context.now) };
+        let last_emitted_serving_deadline = self.readiness.last_emitted_serving_deadline;
+        self.readiness =
+            Readiness { last_emitted_serving_deadline, ..Readiness::new(&self.config, context.now) };
     }
 
     /// Records the first version vectors that a peer sent on a link, so that this node can track when it has
     /// received all of those entries.
-    pub(super) fn track_initial_vectors(
+    pub(super) fn add_initial_catch_up_target(
         &mut self,
         from: ReplicaId,
         peer_vectors: &PartitionVectors,
         context: &EventContext<'_>,
     ) {
         // The missing writes are assumed to date from the end of the previous link to this peer.
-        let written_after =
-            self.peers.get(&from).map_or(context.now, |peer| peer.previous_link_last_message_at);
-        let blocks_recovery = self.readiness.recovery.is_some();
-        if let Some(returning) = &mut self.readiness.recovery {
-            returning.reported_peers.insert(from);
+        let earliest_write_time =
+            self.peers.get(&from).map_or(context.now, |peer| peer.last_contact_before_disconnect_at);
+        let blocks_recovery = self.readiness.recovery_phase.is_some();
+        if let Some(returning) = &mut self.readiness.recovery_phase {
+            returning.peers_that_sent_vectors.insert(from);
         }
         let target = CatchUpTarget {
             vectors: peer_vectors.clone(),
-            noticed_at: context.now,
-            written_after,
+            noticed_missing_at: context.now,
+            earliest_write_time,
             blocks_recovery,
         };
-        self.add_target(from, target, context.local_state);
+        self.add_catch_up_target(from, target, context.local_state);
     }
 
     /// Records a peer's latest writes, so that this node can track when it has received them. Counts only the
     /// peer's own writes, which it can always send. It may be unable to send other nodes' writes, because it
     /// may lack earlier ones.
-    pub(super) fn track_peer_writes(
+    pub(super) fn add_peer_writes_as_catch_up_target(
         &mut self,
         from: ReplicaId,
         latest: &PartitionVectors,
         context: &EventContext<'_>,
     ) {
-        let Some(origin) = self.peers.get(&from).and_then(|peer| peer.origin) else { return };
+        let Some(origin) = self.peers.get(&from).and_then(|peer| peer.last_known_origin) else { return };
         let peer_writes = latest.iter().filter_map(|(partition, vector)| {
             Some((*partition, Dot { origin, seq: *vector.dots.get(&origin)? }.into()))
         });
         let now = context.now;
         let target = CatchUpTarget {
             vectors: peer_writes.collect(),
-            noticed_at: now,
-            written_after: now,
+            noticed_missing_at: now,
+            earliest_write_time: now,
             blocks_recovery: false,
         };
-        self.add_target(from, target, context.local_state);
+        self.add_catch_up_target(from, target, context.local_state);
     }
 
-    fn add_target(&mut self, from: ReplicaId, mut target: CatchUpTarget, local_state: &dyn LocalState) {
-        let me = self.topology.me().replica;
+    fn add_catch_up_target(
+        &mut self,
+        from: ReplicaId,
+        mut target: CatchUpTarget,
+        local_state: &dyn LocalState,
+    ) {
+        let me = self.topology.local_origin().replica;
         target.vectors.retain(|partition, vector| {
-            vector
-                .dots
-                .retain(|origin, _| !self.readiness.abandoned_ranges.contains_key(&(*partition, *origin)));
-            self.topology.serves(me, *partition) && local_state.count_missing(*partition, vector) > 0
+            vector.dots.retain(|origin, _| {
+                !self.readiness.abandoned_range_start_seqs.contains_key(&(*partition, *origin))
+            });
+            self.topology.serves_reads(me, *partition) && local_state.count_missing(*partition, vector) > 0
         });
         if target.vectors.is_empty() {
             return;
         }
-        match self.readiness.backlogs.get_mut(&from) {
+        match self.readiness.missing_entries_by_peer.get_mut(&from) {
             Some(backlog) => backlog.add_target(target),
-            None => drop(self.readiness.backlogs.insert(from, Backlog::new(target))),
+            None => drop(self.readiness.missing_entries_by_peer.insert(from, CatchUpBacklog::new(target))),
         }
     }
 
     /// Stops waiting for the entries that a disconnected peer reported, because it can no longer send them. A
     /// node that is still catching up after a start or pause keeps waiting, because the peer may reconnect
     /// immediately.
-    pub(super) fn drop_backlog(&mut self, peer: ReplicaId) {
-        if self.readiness.recovery.is_none() {
-            self.readiness.backlogs.remove(&peer);
+    pub(super) fn stop_waiting_for_peer_entries(&mut self, peer: ReplicaId) {
+        if self.readiness.recovery_phase.is_none() {
+            self.readiness.missing_entries_by_peer.remove(&peer);
         }
     }
 
@@ -226,71 +239,78 @@ impl Core {
         let elapsed =
             context.now.saturating_sub(std::mem::replace(&mut self.readiness.last_tick_at, context.now));
         let local_state = context.local_state;
-        let me = self.topology.me().replica;
+        let me = self.topology.local_origin().replica;
         // A transfer shows no progress until it ends, so that time does not count as a stall. Transfers have
         // their own timeout.
-        let idle = if self.active_transfers.is_empty() { elapsed } else { Duration::ZERO };
+        let idle = if self.active_transfer_sources.is_empty() { elapsed } else { Duration::ZERO };
         let deferred = local_state.deferred_origins();
-        let Readiness { backlogs, abandoned_ranges, .. } = &mut self.readiness;
+        let Readiness { missing_entries_by_peer, abandoned_range_start_seqs, .. } = &mut self.readiness;
         // Once the first entry of an abandoned range has arrived, its origin is making progress again.
-        abandoned_ranges.retain(|(partition, origin), seq| {
+        abandoned_range_start_seqs.retain(|(partition, origin), seq| {
             local_state.count_missing(*partition, &Dot { origin: *origin, seq: *seq }.into()) > 0
         });
-        backlogs.retain(|peer, _| self.peers.contains_key(peer));
+        missing_entries_by_peer.retain(|peer, _| self.peers.contains_key(peer));
         let mut stalled = Vec::new();
-        for (peer, backlog) in backlogs {
+        for (peer, backlog) in missing_entries_by_peer {
             let stalled_for = backlog.update_stall_time(local_state, idle);
-            backlog.retain(|partition, dot| {
-                let should_abandon = stalled_for >= STALL_MAX || deferred.contains(&dot.origin);
+            backlog.retain_target_entries(|partition, dot| {
+                let should_abandon = stalled_for >= CATCH_UP_STALL_TIMEOUT || deferred.contains(&dot.origin);
                 if should_abandon && local_state.count_missing(partition, &dot.into()) > 0 {
-                    abandoned_ranges
+                    abandoned_range_start_seqs
                         .insert((partition, dot.origin), local_state.vector(partition).get(&dot.origin) + 1);
                 }
-                !should_abandon && self.topology.serves(me, partition)
+                !should_abandon && self.topology.serves_reads(me, partition)
             });
-            if stalled_for >= LAG_MAX / 2 {
+            if stalled_for >= SERVING_LAG_MAX / 2 {
                 stalled.push(*peer);
             }
         }
         // Send this node's vectors to the stalled peers directly. Gossip picks random peers, so it would be
         // too slow in a large cluster.
         for peer in stalled.into_iter().filter(|peer| self.is_connected(*peer)) {
-            let vectors = self.shared_vectors(peer, local_state);
-            context.send(peer, Message::Vectors { vectors, reply_wanted: false });
+            let vectors = self.vectors_of_shared_partitions(peer, local_state);
+            context.send_message(peer, Message::Vectors { vectors, reply_wanted: false });
         }
     }
 
     /// Recomputes the time until which this node may serve, based on the entries that it still lacks, and
     /// emits that time if it has changed. Runs after every event.
     pub(super) fn update_serving_deadline(&mut self, context: &mut EventContext<'_>) {
-        self.readiness.backlogs.retain(|_, backlog| backlog.drop_reached_targets(context.local_state));
+        self.readiness
+            .missing_entries_by_peer
+            .retain(|_, backlog| backlog.drop_reached_targets(context.local_state));
         self.finish_recovery_if_ready(context.now);
         let until = self.serving_deadline();
-        if self.readiness.last_emitted_deadline.replace(until) != Some(until) {
+        if self.readiness.last_emitted_serving_deadline.replace(until) != Some(until) {
             context.effects.push(Effect::SetServingDeadline { until });
-            self.update_claim(context);
+            self.update_ownership_claim(context);
         }
     }
 
     pub(super) fn finish_recovery_if_ready(&mut self, now: Duration) {
-        let Some(recovery) = &self.readiness.recovery else { return };
-        if self.readiness.backlogs.values().any(Backlog::blocks_recovery) {
+        let Some(recovery) = &self.readiness.recovery_phase else { return };
+        if self.readiness.missing_entries_by_peer.values().any(CatchUpBacklog::blocks_recovery) {
             return;
         }
-        let me = self.topology.me().replica;
+        let me = self.topology.local_origin().replica;
         let is_awaited = |(id, peer): (&ReplicaId, &super::Peer)| {
-            !recovery.reported_peers.contains(id)
-                && peer.shared_partitions.iter().any(|partition| self.topology.serves(me, *partition))
+            !recovery.peers_that_sent_vectors.contains(id)
+                && peer.shared_partitions.iter().any(|partition| self.topology.serves_reads(me, *partition))
         };
-        if now >= recovery.connect_deadline || !self.peers.iter().any(is_awaited) {
-            self.readiness.recovery = None;
+        if now >= recovery.peer_connect_deadline || !self.peers.iter().any(is_awaited) {
+            self.readiness.recovery_phase = None;
         }
     }
 
     /// Returns how many log entries this node is known to lack, compared with the peer that is furthest
     /// ahead.
     #[must_use]
-    pub fn missing_entries(&self, local_state: &dyn LocalState) -> u64 {
-        self.readiness.backlogs.values().map(|backlog| backlog.count_missing(local_state)).max().unwrap_or(0)
+    pub fn missing_entry_count(&self, local_state: &dyn LocalState) -> u64 {
+        self.readiness
+            .missing_entries_by_peer
+            .values()
+            .map(|backlog| backlog.count_missing_entries(local_state))
+            .max()
+            .unwrap_or(0)
     }
 }

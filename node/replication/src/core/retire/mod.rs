@@ -20,28 +20,28 @@ use std::time::Duration;
 
 use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins};
 
-use super::{Core, Effect, EventContext, LocalState, Message};
+use super::{Effect, EventContext, LocalState, Message, ReplicationCore};
 use crate::vectors::PartitionVectors;
 
 /// The time between votes on removing past runs of nodes from the version vectors, in multiples of
 /// `gossip_stall_ms`.
-const ROUND_PERIOD_STALL_INTERVALS: u32 = 5;
+const VOTING_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
 
 /// The retired origins of each partition: the past runs of nodes whose writes have reached every replica, and
 /// which version vectors therefore omit.
-pub type PartitionFloors = BTreeMap<Partition, RetiredOrigins>;
+pub type RetiredOriginsByPartition = BTreeMap<Partition, RetiredOrigins>;
 
 #[derive(Default)]
-pub(super) struct RetirementRound {
-    round: u64,
+pub(super) struct OriginRetirementRound {
+    round_number: u64,
     started_at: Duration,
     /// The past runs of nodes (origins) that this round proposes to remove from the version vectors. A
     /// partition is dropped from the proposal as soon as any member rejects it.
-    proposed_floors: PartitionFloors,
+    proposed_retired_origins: RetiredOriginsByPartition,
     pending_voters: BTreeSet<ReplicaId>,
 }
 
-impl RetirementRound {
+impl OriginRetirementRound {
     pub(super) fn new(now: Duration) -> Self {
         Self { started_at: now, ..Self::default() }
     }
@@ -49,56 +49,71 @@ impl RetirementRound {
     /// Cancels the current voting round. Called when the membership or the assignment of partitions changes,
     /// which makes the votes outdated.
     pub(super) fn cancel(&mut self) {
-        self.proposed_floors.clear();
+        self.proposed_retired_origins.clear();
     }
 }
 
-impl Core {
+impl ReplicationCore {
     /// Starts a vote on removing past runs of nodes (origins) from the version vectors, if enough time has
     /// passed since the last vote.
-    pub(super) fn propose_retirement(&mut self, context: &mut EventContext<'_>) {
-        let interval = Duration::from_millis(self.config.gossip_stall_ms) * ROUND_PERIOD_STALL_INTERVALS;
-        let can_vote = |peer: &super::Peer| peer.link.is_some() && peer.supports_recovery;
-        if context.now < self.retirement.started_at + interval
+    pub(super) fn propose_origin_retirement(&mut self, context: &mut EventContext<'_>) {
+        let interval =
+            Duration::from_millis(self.config.gossip_stall_ms) * VOTING_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS;
+        let can_vote =
+            |peer: &super::Peer| peer.link.is_some() && peer.supports_retirement_and_reconciliation;
+        if context.now < self.origin_retirement_round.started_at + interval
             || self.topology.is_rebalancing()
             || !self.peers.values().all(can_vote)
         {
             return;
         }
-        let me = self.topology.me();
+        let me = self.topology.local_origin();
         // An origin can write no more once its node runs a later incarnation or has been removed.
         let has_ended = |origin: Origin| match self.peers.get(&origin.replica) {
-            Some(peer) => peer.origin.is_some_and(|running| origin.incarnation < running.incarnation),
+            Some(peer) => {
+                peer.last_known_origin.is_some_and(|running| origin.incarnation < running.incarnation)
+            }
             None if origin.replica == me.replica => origin.incarnation < me.incarnation,
             None => self.topology.is_removed(origin.replica),
         };
         let deferred = context.local_state.deferred_origins();
         let led_partitions = self
             .topology
-            .partitions()
+            .all_partitions()
             .filter(|it| self.topology.serving_replicas(*it).min() == Some(me.replica));
         let propose = |partition| {
             let retired = context.local_state.retired_origins(partition);
             let floors = retired.with_retired(&context.local_state.vector(partition), has_ended);
-            (floors != retired && self.can_accept_floors(partition, &floors, &deferred, context.local_state))
+            (floors != retired && self.can_retire_origins(partition, &floors, &deferred, context.local_state))
                 .then_some((partition, floors))
         };
-        let round = self.retirement.round + 1;
-        let proposed_floors: PartitionFloors = led_partitions.filter_map(propose).collect();
+        let round_number = self.origin_retirement_round.round_number + 1;
+        let proposed_retired_origins: RetiredOriginsByPartition =
+            led_partitions.filter_map(propose).collect();
         let voters: BTreeSet<ReplicaId> = self.peers.keys().copied().collect();
-        for peer in voters.iter().filter(|_| !proposed_floors.is_empty()) {
-            context.send(*peer, Message::RetireProposal { round, floors: proposed_floors.clone() });
+        for peer in voters.iter().filter(|_| !proposed_retired_origins.is_empty()) {
+            context.send_message(
+                *peer,
+                Message::OriginRetirementProposal {
+                    round: round_number,
+                    retired_origins: proposed_retired_origins.clone(),
+                },
+            );
         }
-        self.retirement =
-            RetirementRound { round, started_at: context.now, proposed_floors, pending_voters: voters };
+        self.origin_retirement_round = OriginRetirementRound {
+            round_number,
+            started_at: context.now,
+            proposed_retired_origins,
+            pending_voters: voters,
+        };
         // Without peers there are no votes to wait for, so the round completes immediately.
-        self.conclude_retirement(context);
+        self.finish_retirement_round_if_all_voted(context);
     }
 
     /// Returns whether this node can remove the origins (past runs of nodes) in `floors` from its version
     /// vector. It must have exactly the number of entries that `floors` states for them, with none missing or
     /// held back.
-    fn can_accept_floors(
+    fn can_retire_origins(
         &self,
         partition: Partition,
         floors: &RetiredOrigins,
@@ -108,53 +123,60 @@ impl Core {
         let retired = local_state.retired_origins(partition);
         retired.agrees_with_proposal(&local_state.vector(partition), floors)
             && retired.agrees_with_proposal(&local_state.seen(partition), floors)
-            && !deferred.iter().chain([&self.topology.me()]).any(|origin| floors.contains(*origin))
+            && !deferred.iter().chain([&self.topology.local_origin()]).any(|origin| floors.contains(*origin))
     }
 
-    pub(super) fn on_retire_proposal(
+    pub(super) fn on_retirement_proposal(
         &self,
         to: ReplicaId,
         round: u64,
-        floors: &PartitionFloors,
+        floors: &RetiredOriginsByPartition,
         context: &mut EventContext<'_>,
     ) {
-        let me = self.topology.me().replica;
+        let me = self.topology.local_origin().replica;
         let local_state = context.local_state;
         let deferred = local_state.deferred_origins();
         let should_reject = |(partition, floors): &(&Partition, &RetiredOrigins)| {
             (self.topology.is_replica_of(me, **partition) || local_state.is_kept(**partition))
-                && !self.can_accept_floors(**partition, floors, &deferred, local_state)
+                && !self.can_retire_origins(**partition, floors, &deferred, local_state)
         };
-        let rejected = floors.iter().filter(should_reject).map(|(partition, _)| *partition).collect();
-        context.send(to, Message::RetireVote { round, rejected });
+        let rejected_partitions =
+            floors.iter().filter(should_reject).map(|(partition, _)| *partition).collect();
+        context.send_message(to, Message::OriginRetirementVote { round, rejected_partitions });
     }
 
-    pub(super) fn on_retire_vote(
+    pub(super) fn on_retirement_vote(
         &mut self,
         from: ReplicaId,
         round: u64,
         rejected: &[Partition],
         context: &mut EventContext<'_>,
     ) {
-        if round == self.retirement.round && self.retirement.pending_voters.remove(&from) {
-            rejected.iter().for_each(|partition| drop(self.retirement.proposed_floors.remove(partition)));
-            self.conclude_retirement(context);
+        if round == self.origin_retirement_round.round_number
+            && self.origin_retirement_round.pending_voters.remove(&from)
+        {
+            rejected.iter().for_each(|partition| {
+                drop(self.origin_retirement_round.proposed_retired_origins.remove(partition))
+            });
+            self.finish_retirement_round_if_all_voted(context);
         }
     }
 
-    fn conclude_retirement(&mut self, context: &mut EventContext<'_>) {
-        if !self.retirement.pending_voters.is_empty() || self.retirement.proposed_floors.is_empty() {
+    fn finish_retirement_round_if_all_voted(&mut self, context: &mut EventContext<'_>) {
+        if !self.origin_retirement_round.pending_voters.is_empty()
+            || self.origin_retirement_round.proposed_retired_origins.is_empty()
+        {
             return;
         }
-        let floors = std::mem::take(&mut self.retirement.proposed_floors);
+        let floors = std::mem::take(&mut self.origin_retirement_round.proposed_retired_origins);
         for (id, peer) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
             let shared = peer.shared_partitions.iter().filter_map(|it| Some((*it, floors.get(it)?.clone())));
-            let shared: PartitionFloors = shared.collect();
+            let shared: RetiredOriginsByPartition = shared.collect();
             if !shared.is_empty() {
-                context.send(*id, Message::OriginsRetired(shared));
+                context.send_message(*id, Message::OriginsRetired(shared));
             }
         }
-        self.apply_retirement(floors, context);
+        self.apply_origin_retirement(floors, context);
     }
 
     /// Handles a peer's announcement that it has removed past runs of nodes (origins) from its version
@@ -163,10 +185,10 @@ impl Core {
     pub(super) fn on_origins_retired(
         &mut self,
         from: ReplicaId,
-        mut floors: PartitionFloors,
+        mut floors: RetiredOriginsByPartition,
         context: &mut EventContext<'_>,
     ) {
-        let me = self.topology.me().replica;
+        let me = self.topology.local_origin().replica;
         let local_state = context.local_state;
         let deferred = local_state.deferred_origins();
         let mut lagging_partitions = Vec::new();
@@ -174,21 +196,23 @@ impl Core {
             if !self.topology.is_replica_of(me, *partition) {
                 return false;
             }
-            let accepts = self.can_accept_floors(*partition, floors, &deferred, local_state);
-            if !accepts && local_state.retired_origins(*partition).total_entries() < floors.total_entries() {
+            let accepts = self.can_retire_origins(*partition, floors, &deferred, local_state);
+            if !accepts
+                && local_state.retired_origins(*partition).total_log_entries() < floors.total_log_entries()
+            {
                 lagging_partitions.push(*partition);
             }
             accepts
         });
-        self.apply_retirement(floors, context);
+        self.apply_origin_retirement(floors, context);
         self.queue_transfers(from, lagging_partitions, context);
     }
 
-    fn apply_retirement(&mut self, floors: PartitionFloors, context: &mut EventContext<'_>) {
+    fn apply_origin_retirement(&mut self, floors: RetiredOriginsByPartition, context: &mut EventContext<'_>) {
         let is_retired = |(partition, origin): &(Partition, Origin)| {
             floors.get(partition).is_some_and(|floors| floors.contains(*origin))
         };
-        self.peers.values_mut().for_each(|peer| peer.stalls.retain(|key, _| !is_retired(key)));
+        self.peers.values_mut().for_each(|peer| peer.stall_trackers.retain(|key, _| !is_retired(key)));
         if !floors.is_empty() {
             context.effects.push(Effect::RetireOrigins(floors));
         }
@@ -197,24 +221,24 @@ impl Core {
     /// Notifies peer `to` of the past runs of nodes (origins) that this node has removed from its version
     /// vectors. Covers only the partitions in which `peer_vectors` shows that the peer has removed fewer
     /// entries.
-    pub(super) fn send_newer_floors(
+    pub(super) fn send_missed_origin_retirements(
         &self,
         to: ReplicaId,
         peer_vectors: &PartitionVectors,
         context: &mut EventContext<'_>,
     ) {
-        if !self.peers.get(&to).is_some_and(|peer| peer.supports_recovery) {
+        if !self.peers.get(&to).is_some_and(|peer| peer.supports_retirement_and_reconciliation) {
             return;
         }
         let shared =
             peer_vectors.iter().filter(|(partition, _)| self.topology.is_replica_of(to, **partition));
         let newer_floors = shared.filter_map(|(partition, vector)| {
             let retired = context.local_state.retired_origins(*partition);
-            (retired.total_entries() > vector.get(&Origin::RETIRED)).then_some((*partition, retired))
+            (retired.total_log_entries() > vector.get(&Origin::RETIRED)).then_some((*partition, retired))
         });
-        let newer_floors: PartitionFloors = newer_floors.collect();
+        let newer_floors: RetiredOriginsByPartition = newer_floors.collect();
         if !newer_floors.is_empty() {
-            context.send(to, Message::OriginsRetired(newer_floors));
+            context.send_message(to, Message::OriginsRetired(newer_floors));
         }
     }
 }

@@ -17,13 +17,13 @@ use std::time::Duration;
 use crdts::CvRDT;
 use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 
-use super::{Core, EventContext, LocalState, Message};
+use super::{EventContext, LocalState, Message, ReplicationCore};
 use crate::vectors::PartitionVectors;
 
 /// The maximum number of a peer's reports of new entries that are tracked per partition until those entries
 /// arrive. Further reports are merged into the newest one, which can overestimate staleness but never
 /// underestimate it.
-const PENDING_REPORTS_MAX: usize = 4;
+const PENDING_REPORTS_PER_PARTITION_MAX: usize = 4;
 
 /// Computes the last time at which this node had all of a peer's log entries, from the peer's periodic
 /// reports of its latest entries.
@@ -31,11 +31,11 @@ const PENDING_REPORTS_MAX: usize = 4;
 pub(super) struct PeerFreshness {
     /// The latest monotonic time such that the peer has reported every entry that it had at that time. The
     /// value is kept across reconnects.
-    reported_through: Option<Duration>,
+    reports_complete_as_of: Option<Duration>,
     partitions: BTreeMap<Partition, PartitionFreshness>,
     /// The entries that the peer has reported since its last heartbeat. Its next heartbeat determines the
     /// time to which the report applies.
-    undated_vectors: PartitionVectors,
+    vectors_awaiting_heartbeat: PartitionVectors,
 }
 
 #[derive(Debug, Default)]
@@ -44,25 +44,25 @@ struct PartitionFreshness {
     /// The last monotonic time at which this node is known to have had all of the peer's entries in the
     /// partition. It is the fallback while newly reported entries are still missing, or while the peer has
     /// not reported on the current link.
-    last_fresh_at: Option<Duration>,
+    last_up_to_date_at: Option<Duration>,
     /// The peer's reports of new entries that had not all arrived at the last check, oldest first.
-    pending_reports: VecDeque<PendingReport>,
+    pending_reports: VecDeque<PendingEntriesReport>,
 }
 
 #[derive(Debug)]
-struct PendingReport {
-    as_of: Duration,
-    vector: VersionVector,
+struct PendingEntriesReport {
+    complete_as_of: Duration,
+    reported_vector: VersionVector,
 }
 
 impl PeerFreshness {
     /// Discards the peer's pending reports when a new link opens, because the peer may have crashed and lost
     /// the reported entries. Keeps the last time at which this node was up to date.
     pub(super) fn reset_for_new_link(&mut self, local_state: &dyn LocalState) {
-        self.undated_vectors.clear();
-        let until = self.reported_through;
+        self.vectors_awaiting_heartbeat.clear();
+        let until = self.reports_complete_as_of;
         for (partition, freshness) in &mut self.partitions {
-            freshness.last_fresh_at = freshness.fresh_as_of(until, *partition, local_state);
+            freshness.last_up_to_date_at = freshness.up_to_date_as_of(until, *partition, local_state);
             freshness.pending_reports.clear();
             freshness.is_reported_on_current_link = false;
         }
@@ -72,32 +72,35 @@ impl PeerFreshness {
     /// heartbeat, which determines the time to which it applies.
     pub(super) fn record_report(&mut self, vectors: PartitionVectors) {
         for (partition, vector) in vectors {
-            self.undated_vectors.entry(partition).or_default().merge(vector);
+            self.vectors_awaiting_heartbeat.entry(partition).or_default().merge(vector);
         }
     }
 
     /// Records that the peer has now reported every entry that it had at `moment`.
-    pub(super) fn mark_reported_through(&mut self, moment: Duration, local_state: &dyn LocalState) {
-        for (partition, vector) in std::mem::take(&mut self.undated_vectors) {
+    pub(super) fn mark_reports_complete_as_of(&mut self, moment: Duration, local_state: &dyn LocalState) {
+        for (partition, reported_vector) in std::mem::take(&mut self.vectors_awaiting_heartbeat) {
             let freshness = self.partitions.entry(partition).or_default();
-            freshness.add_pending_report(self.reported_through, PendingReport { as_of: moment, vector });
+            freshness.add_pending_report(
+                self.reports_complete_as_of,
+                PendingEntriesReport { complete_as_of: moment, reported_vector },
+            );
         }
-        self.reported_through = self.reported_through.max(Some(moment));
+        self.reports_complete_as_of = self.reports_complete_as_of.max(Some(moment));
         for (partition, freshness) in &mut self.partitions {
             if !freshness.pending_reports.is_empty() {
-                freshness.drop_satisfied_reports(*partition, local_state);
+                freshness.drop_reports_whose_entries_arrived(*partition, local_state);
             }
         }
     }
 
     /// Returns the last time at which this node provably had all of the peer's entries in the partition.
-    fn fresh_as_of(&self, partition: Partition, local_state: &dyn LocalState) -> Option<Duration> {
-        self.partitions.get(&partition)?.fresh_as_of(self.reported_through, partition, local_state)
+    fn up_to_date_as_of(&self, partition: Partition, local_state: &dyn LocalState) -> Option<Duration> {
+        self.partitions.get(&partition)?.up_to_date_as_of(self.reports_complete_as_of, partition, local_state)
     }
 }
 
 impl PartitionFreshness {
-    fn fresh_as_of(
+    fn up_to_date_as_of(
         &self,
         reported_through: Option<Duration>,
         partition: Partition,
@@ -106,7 +109,7 @@ impl PartitionFreshness {
         let reached = self
             .pending_reports
             .iter()
-            .take_while(|report| local_state.count_missing(partition, &report.vector) == 0)
+            .take_while(|report| local_state.count_missing(partition, &report.reported_vector) == 0)
             .count();
         // With no report outstanding, the peer has nothing that this node lacks, so every heartbeat extends
         // the freshness.
@@ -116,39 +119,39 @@ impl PartitionFreshness {
             return reported_through;
         }
         let last = reached.checked_sub(1).and_then(|last| self.pending_reports.get(last));
-        last.map(|report| report.as_of).max(self.last_fresh_at)
+        last.map(|report| report.complete_as_of).max(self.last_up_to_date_at)
     }
 
-    fn add_pending_report(&mut self, reported_through: Option<Duration>, next: PendingReport) {
+    fn add_pending_report(&mut self, reported_through: Option<Duration>, next: PendingEntriesReport) {
         // The partition was up to date until this report. Save that time, because it applies until the new
         // entries arrive.
         if self.is_reported_on_current_link && self.pending_reports.is_empty() {
-            self.last_fresh_at = reported_through;
+            self.last_up_to_date_at = reported_through;
         }
         self.is_reported_on_current_link = true;
-        let is_full = self.pending_reports.len() >= PENDING_REPORTS_MAX;
+        let is_full = self.pending_reports.len() >= PENDING_REPORTS_PER_PARTITION_MAX;
         match self.pending_reports.back_mut().filter(|_| is_full) {
             Some(last) => {
-                last.as_of = next.as_of;
-                last.vector.merge(next.vector);
+                last.complete_as_of = next.complete_as_of;
+                last.reported_vector.merge(next.reported_vector);
             }
             None => self.pending_reports.push_back(next),
         }
     }
 
-    fn drop_satisfied_reports(&mut self, partition: Partition, local_state: &dyn LocalState) {
+    fn drop_reports_whose_entries_arrived(&mut self, partition: Partition, local_state: &dyn LocalState) {
         while let Some(next) = self
             .pending_reports
             .front()
-            .filter(|next| local_state.count_missing(partition, &next.vector) == 0)
+            .filter(|next| local_state.count_missing(partition, &next.reported_vector) == 0)
         {
-            self.last_fresh_at = Some(next.as_of);
+            self.last_up_to_date_at = Some(next.complete_as_of);
             self.pending_reports.pop_front();
         }
     }
 }
 
-impl Core {
+impl ReplicationCore {
     /// Returns how recent this node's copy of the partition is, by region. Each value is the last monotonic
     /// time at which this node provably had every entry that the region's replicas had. It is `None` if that
     /// time is unknown for any of those replicas.
@@ -159,14 +162,14 @@ impl Core {
         now: Duration,
         local_state: &dyn LocalState,
     ) -> BTreeMap<String, Option<Duration>> {
-        let me = self.topology.me().replica;
+        let me = self.topology.local_origin().replica;
         let replica_fresh_as_of = |replica: &ReplicaId| {
             if *replica == me {
                 return Some(now);
             }
-            self.peers.get(replica)?.freshness.fresh_as_of(partition, local_state)
+            self.peers.get(replica)?.freshness.up_to_date_as_of(partition, local_state)
         };
-        let regions = self.topology.replicas(partition).into_iter().flatten();
+        let regions = self.topology.write_replicas(partition).into_iter().flatten();
         let known = regions.filter(|(_, replicas)| !replicas.is_empty());
         // `None` sorts before `Some`, so a single unknown replica makes its whole region unknown.
         known.map(|(name, ids)| (name.clone(), ids.iter().map(replica_fresh_as_of).min().flatten())).collect()
@@ -187,21 +190,23 @@ impl Core {
         if beat.echo_us > 0 {
             // Keep reporting partitions that are no longer shared. The peer may still have the old layout,
             // and would take silence to mean that nothing has changed.
-            let formerly_shared =
-                link.reported_vectors.keys().filter(|partition| !peer.shared_partitions.contains(*partition));
+            let formerly_shared = link
+                .vectors_reported_to_peer
+                .keys()
+                .filter(|partition| !peer.shared_partitions.contains(*partition));
             let partitions_to_report =
                 peer.shared_partitions.iter().chain(formerly_shared).copied().collect::<Vec<_>>();
             let news = collect_unreported_entries(
                 &partitions_to_report,
-                &mut link.reported_vectors,
+                &mut link.vectors_reported_to_peer,
                 latest_cache,
                 context.local_state,
             );
             if !news.is_empty() {
-                context.send(to, Message::Seen(news));
+                context.send_message(to, Message::Seen(news));
             }
         }
-        context.send(to, Message::Heartbeat(beat));
+        context.send_message(to, Message::Heartbeat(beat));
     }
 }
 
@@ -210,21 +215,21 @@ impl Core {
 fn collect_unreported_entries(
     partitions: &[Partition],
     reported: &mut PartitionVectors,
-    seen: &mut PartitionVectors,
+    latest_cache: &mut PartitionVectors,
     local_state: &dyn LocalState,
 ) -> PartitionVectors {
     let mut unreported = PartitionVectors::new();
     for partition in partitions {
-        let seen = seen.entry(*partition).or_insert_with(|| local_state.seen(*partition));
+        let latest_cache = latest_cache.entry(*partition).or_insert_with(|| local_state.seen(*partition));
         let previous = reported.get(partition);
-        if previous == Some(seen) {
+        if previous == Some(latest_cache) {
             continue;
         }
         let is_new =
             |(origin, seq): &(&_, &u64)| previous.is_none_or(|previous| previous.get(origin) < **seq);
-        let dots = seen.dots.iter().filter(is_new).map(|(origin, seq)| (*origin, *seq)).collect();
+        let dots = latest_cache.dots.iter().filter(is_new).map(|(origin, seq)| (*origin, *seq)).collect();
         unreported.insert(*partition, VersionVector { dots });
-        reported.insert(*partition, seen.clone());
+        reported.insert(*partition, latest_cache.clone());
     }
     unreported
 }

@@ -19,11 +19,11 @@ fn ms(ms: u64) -> Duration {
 impl PeerFreshness {
     fn report_at(&mut self, seq: u64, at_ms: u64, local_seq: u64) {
         self.record_report(PartitionVectors::from([(PARTITION, vector(seq))]));
-        self.mark_reported_through(ms(at_ms), &FixedVectorEngine(vector(local_seq)));
+        self.mark_reports_complete_as_of(ms(at_ms), &FixedVectorEngine(vector(local_seq)));
     }
 
     fn fresh_as_of_ms(&self, local_seq: u64) -> Option<u64> {
-        self.fresh_as_of(PARTITION, &FixedVectorEngine(vector(local_seq)))
+        self.up_to_date_as_of(PARTITION, &FixedVectorEngine(vector(local_seq)))
             .map(|as_of| u64::try_from(as_of.as_millis()).unwrap())
     }
 }
@@ -34,15 +34,15 @@ fn report_counts_only_after_its_entries_arrive() {
     assert_eq!(reported.fresh_as_of_ms(9), None, "never heard");
     reported.record_report(PartitionVectors::from([(PARTITION, vector(3))]));
     assert_eq!(reported.fresh_as_of_ms(9), None, "no heartbeat has said as of when");
-    reported.mark_reported_through(ms(100), &FixedVectorEngine(vector(2)));
+    reported.mark_reports_complete_as_of(ms(100), &FixedVectorEngine(vector(2)));
     assert_eq!((reported.fresh_as_of_ms(2), reported.fresh_as_of_ms(3)), (None, Some(100)));
     reported.report_at(5, 200, 3);
-    reported.mark_reported_through(ms(300), &FixedVectorEngine(vector(3)));
+    reported.mark_reports_complete_as_of(ms(300), &FixedVectorEngine(vector(3)));
     assert_eq!(
         (reported.fresh_as_of_ms(3), reported.fresh_as_of_ms(4), reported.fresh_as_of_ms(5)),
         (Some(100), Some(100), Some(300))
     );
-    reported.mark_reported_through(ms(400), &FixedVectorEngine(vector(5)));
+    reported.mark_reports_complete_as_of(ms(400), &FixedVectorEngine(vector(5)));
     assert_eq!(reported.fresh_as_of_ms(5), Some(400));
     assert_eq!(reported.partitions[&PARTITION].pending_reports.len(), 0);
 }
@@ -50,10 +50,10 @@ fn report_counts_only_after_its_entries_arrive() {
 #[test]
 fn unreported_partition_is_not_fresh() {
     let mut reported = PeerFreshness::default();
-    reported.mark_reported_through(ms(100), &FixedVectorEngine(vector(0)));
+    reported.mark_reports_complete_as_of(ms(100), &FixedVectorEngine(vector(0)));
     assert_eq!(reported.fresh_as_of_ms(0), None);
     reported.record_report(PartitionVectors::from([(PARTITION, VersionVector::new())]));
-    reported.mark_reported_through(ms(200), &FixedVectorEngine(vector(0)));
+    reported.mark_reports_complete_as_of(ms(200), &FixedVectorEngine(vector(0)));
     assert_eq!(reported.fresh_as_of_ms(0), Some(200), "it holds nothing, and has said so");
 }
 
@@ -61,11 +61,11 @@ fn unreported_partition_is_not_fresh() {
 fn new_link_drops_pending_reports_but_keeps_freshness() {
     let mut reported = PeerFreshness::default();
     reported.report_at(3, 100, 3);
-    reported.mark_reported_through(ms(200), &FixedVectorEngine(vector(3)));
+    reported.mark_reports_complete_as_of(ms(200), &FixedVectorEngine(vector(3)));
     reported.report_at(9, 300, 3);
     reported.reset_for_new_link(&FixedVectorEngine(vector(3)));
     assert_eq!((reported.fresh_as_of_ms(3), reported.fresh_as_of_ms(9)), (Some(200), Some(200)));
-    reported.mark_reported_through(ms(400), &FixedVectorEngine(vector(9)));
+    reported.mark_reports_complete_as_of(ms(400), &FixedVectorEngine(vector(9)));
     assert_eq!(reported.fresh_as_of_ms(9), Some(200), "it has not told this partition on the new link");
     reported.report_at(4, 500, 9);
     assert_eq!(reported.fresh_as_of_ms(9), Some(500));
@@ -76,7 +76,7 @@ fn pending_reports_are_bounded_and_merging_overestimates_staleness() {
     let mut reported = PeerFreshness::default();
     for number in 1..=50 {
         reported.report_at(number, number * 10, 0);
-        assert!(reported.partitions[&PARTITION].pending_reports.len() <= PENDING_REPORTS_MAX);
+        assert!(reported.partitions[&PARTITION].pending_reports.len() <= PENDING_REPORTS_PER_PARTITION_MAX);
     }
     assert_eq!(
         (reported.fresh_as_of_ms(0), reported.fresh_as_of_ms(1), reported.fresh_as_of_ms(4)),

@@ -16,82 +16,84 @@ use std::time::Duration;
 use sojourn_model::placement::majority;
 use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 
-use super::{Core, Effect, EventContext, LocalState, Message};
+use super::{Effect, EventContext, LocalState, Message, ReplicationCore};
 use crate::vectors::PartitionVectors;
 
 /// How long a new replica waits for missing log entries without progress before it copies the partition's
 /// records instead, in multiples of `gossip_stall_ms`. By then, some of the entries are assumed to be lost on
 /// all nodes.
-const TRANSFER_DELAY_STALL_INTERVALS: u32 = 5;
+const TRANSFER_DELAY_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
 
 /// How long a new replica that has caught up with a majority of the old replicas waits for the remaining
 /// connected ones, in multiples of `gossip_stall_ms`.
-const STRAGGLER_WAIT_STALL_INTERVALS: u32 = 5;
+const STRAGGLER_WAIT_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
 
 /// How often this node repeats its report to the membership module that it has synced its new partitions, in
 /// multiples of `gossip_stall_ms`.
-const REPORT_PERIOD_STALL_INTERVALS: u32 = 2;
+const REPORT_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS: u32 = 2;
 
 /// This node's progress in copying the partitions that rebalancing assigns to it.
-pub(super) struct LayoutSync {
+pub(super) struct RebalancingSyncProgress {
     layout_version: u64,
-    partitions: BTreeMap<Partition, PartitionSync>,
-    next_report_at: Duration,
+    partitions: BTreeMap<Partition, PartitionSyncProgress>,
+    next_completion_report_at: Duration,
 }
 
 /// This node's progress in copying one partition that rebalancing assigns to it.
-struct PartitionSync {
+struct PartitionSyncProgress {
     /// The groups of replicas that the partition can be copied from. Catching up with a majority of any one
     /// group is sufficient.
-    source_groups: Vec<Vec<ReplicaId>>,
-    sync_points: BTreeMap<ReplicaId, SyncPoint>,
+    source_replica_groups: Vec<Vec<ReplicaId>>,
+    sync_points_by_replica: BTreeMap<ReplicaId, SyncPoint>,
     /// The monotonic time at which this node had first caught up with a majority of one source group.
-    majority_reached_at: Option<Duration>,
+    caught_up_with_majority_at: Option<Duration>,
     is_synced: bool,
 }
 
 /// The log entries that a source replica had when this node asked to sync from it, and this node's progress
 /// in receiving them.
 struct SyncPoint {
-    vector: VersionVector,
+    target_vector: VersionVector,
     is_reached: bool,
     /// The number of the source replica's entries that this node lacked at the last check.
-    missing_count: u64,
+    missing_entry_count: u64,
     last_progress_at: Duration,
     /// Whether this node is currently copying the partition's records from the source replica. A copy counts
     /// only if it started after the replica reported its entries.
     is_transferring: bool,
 }
 
-impl PartitionSync {
+impl PartitionSyncProgress {
     fn source_replicas(&self) -> impl Iterator<Item = ReplicaId> {
-        self.source_groups.iter().flatten().copied()
+        self.source_replica_groups.iter().flatten().copied()
     }
 
     fn has_reached_sync_point(&self, replica: ReplicaId) -> bool {
-        self.sync_points.get(&replica).is_some_and(|point| point.is_reached)
+        self.sync_points_by_replica.get(&replica).is_some_and(|point| point.is_reached)
     }
 
     /// Returns whether this node has caught up with a majority of the replicas in any one source group. `me`
     /// counts as caught up.
-    fn has_reached_majority(&self, me: ReplicaId) -> bool {
+    fn has_caught_up_with_majority(&self, me: ReplicaId) -> bool {
         let reached = |replica: &&ReplicaId| **replica == me || self.has_reached_sync_point(**replica);
-        self.source_groups.iter().any(|group| group.iter().filter(reached).count() >= majority(group.len()))
+        self.source_replica_groups
+            .iter()
+            .any(|group| group.iter().filter(reached).count() >= majority(group.len()))
     }
 
     /// Returns whether the partition is synced. This node must first catch up with a majority of the source
     /// replicas. It then waits at most `straggler_wait` to catch up with the other connected ones.
-    fn check_synced(
+    fn check_if_sync_is_complete(
         &mut self,
         me: ReplicaId,
         is_connected: impl Fn(ReplicaId) -> bool,
         straggler_wait: Duration,
         now: Duration,
     ) -> bool {
-        if !self.has_reached_majority(me) {
+        if !self.has_caught_up_with_majority(me) {
             return false;
         }
-        let since = *self.majority_reached_at.get_or_insert(now);
+        let since = *self.caught_up_with_majority_at.get_or_insert(now);
         let mut awaited = self.source_replicas().filter(|replica| *replica != me && is_connected(*replica));
         now.saturating_sub(since) >= straggler_wait
             || awaited.all(|replica| self.has_reached_sync_point(replica))
@@ -100,61 +102,66 @@ impl PartitionSync {
 
 impl SyncPoint {
     fn update_progress(&mut self, partition: Partition, local_state: &dyn LocalState, now: Duration) {
-        let missing = local_state.count_missing(partition, &self.vector);
+        let missing = local_state.count_missing(partition, &self.target_vector);
         self.is_reached |= missing == 0;
-        if missing < self.missing_count {
-            self.missing_count = missing;
+        if missing < self.missing_entry_count {
+            self.missing_entry_count = missing;
             self.last_progress_at = now;
         }
     }
 }
 
-impl Core {
+impl ReplicationCore {
     /// Determines which partitions rebalancing requires this node to sync. If the target assignment of
     /// partitions has changed, the sync starts over.
-    pub(super) fn plan_sync(&mut self) {
-        let layout_version = self.topology.layout_version();
+    pub(super) fn plan_rebalancing_sync(&mut self) {
+        let layout_version = self.topology.newest_layout_version();
         let partitions = self.topology.partitions_to_sync();
         if partitions.is_empty() {
-            self.layout_sync = None;
-        } else if self.layout_sync.as_ref().is_none_or(|sync| sync.layout_version != layout_version) {
-            let begin = |source_groups| PartitionSync {
-                source_groups,
-                sync_points: BTreeMap::new(),
-                majority_reached_at: None,
+            self.rebalancing_sync = None;
+        } else if self.rebalancing_sync.as_ref().is_none_or(|sync| sync.layout_version != layout_version) {
+            let begin = |source_replica_groups| PartitionSyncProgress {
+                source_replica_groups,
+                sync_points_by_replica: BTreeMap::new(),
+                caught_up_with_majority_at: None,
                 is_synced: false,
             };
-            let partitions =
-                partitions.into_iter().map(|(partition, source_groups)| (partition, begin(source_groups)));
+            let partitions = partitions
+                .into_iter()
+                .map(|(partition, source_replica_groups)| (partition, begin(source_replica_groups)));
             let partitions = partitions.collect();
-            self.layout_sync =
-                Some(LayoutSync { layout_version, partitions, next_report_at: Duration::ZERO });
+            self.rebalancing_sync = Some(RebalancingSyncProgress {
+                layout_version,
+                partitions,
+                next_completion_report_at: Duration::ZERO,
+            });
         }
     }
 
     /// Sends all connected peers the version of the newest layout (assignment of partitions to nodes) that
     /// this node knows.
-    pub(super) fn announce_layout(&self, context: &mut EventContext<'_>) {
+    pub(super) fn announce_layout_version(&self, context: &mut EventContext<'_>) {
         for (id, _) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
-            context.send(*id, Message::LayoutVersion(self.topology.layout_version()));
+            context.send_message(*id, Message::LayoutVersion(self.topology.newest_layout_version()));
         }
     }
 
     /// Asks the connected source replicas for their latest sequence numbers in the partitions that this node
     /// must sync. Skips the replicas that have already responded.
     pub(super) fn request_sync_points(&self, context: &mut EventContext<'_>) {
-        let Some(sync) = &self.layout_sync else { return };
+        let Some(sync) = &self.rebalancing_sync else { return };
         let mut wanted: BTreeMap<ReplicaId, Vec<Partition>> = BTreeMap::new();
         for (partition, syncing) in sync.partitions.iter().filter(|(_, syncing)| !syncing.is_synced) {
-            let unknown =
-                syncing.source_replicas().filter(|replica| !syncing.sync_points.contains_key(replica));
+            let unknown = syncing
+                .source_replicas()
+                .filter(|replica| !syncing.sync_points_by_replica.contains_key(replica));
             for replica in unknown.filter(|replica| self.is_connected(*replica)) {
                 wanted.entry(replica).or_default().push(*partition);
             }
         }
         for (to, partitions) in wanted {
             let layout_version = sync.layout_version;
-            context.send(to, Message::SyncRequest { layout_version, partitions });
+            context.send_message(to, Message::SyncRequest { layout_version, partitions });
         }
     }
 
@@ -167,13 +174,13 @@ impl Core {
         partitions: Vec<Partition>,
         context: &mut EventContext<'_>,
     ) {
-        if self.topology.layout_version() < layout_version {
+        if self.topology.newest_layout_version() < layout_version {
             return;
         }
-        let me = self.topology.me().replica;
-        let served = partitions.into_iter().filter(|partition| self.topology.serves(me, *partition));
+        let me = self.topology.local_origin().replica;
+        let served = partitions.into_iter().filter(|partition| self.topology.serves_reads(me, *partition));
         let vectors = served.map(|partition| (partition, context.local_state.seen(partition))).collect();
-        context.send(from, Message::SyncPoint { layout_version, vectors });
+        context.send_message(from, Message::SyncPoint { layout_version, vectors });
     }
 
     /// Records the sequence numbers that this node must reach to catch up with replica `from`, and checks
@@ -185,23 +192,23 @@ impl Core {
         vectors: PartitionVectors,
         context: &mut EventContext<'_>,
     ) {
-        let Some(sync) = self.layout_sync.as_mut().filter(|sync| sync.layout_version == layout_version)
+        let Some(sync) = self.rebalancing_sync.as_mut().filter(|sync| sync.layout_version == layout_version)
         else {
             return;
         };
-        for (partition, vector) in vectors {
+        for (partition, target_vector) in vectors {
             let Some(syncing) = sync.partitions.get_mut(&partition) else { continue };
             let last_progress_at = context.now;
             let point = SyncPoint {
-                vector,
+                target_vector,
                 is_reached: false,
-                missing_count: u64::MAX,
+                missing_entry_count: u64::MAX,
                 last_progress_at,
                 is_transferring: false,
             };
             // Keep the first sync point. Replacing it with newer ones would move the target under constant
             // writes.
-            syncing.sync_points.entry(from).or_insert(point);
+            syncing.sync_points_by_replica.entry(from).or_insert(point);
         }
         self.check_sync_progress(context);
     }
@@ -209,51 +216,59 @@ impl Core {
     /// Updates the progress of each partition, and emits `Effect::Synced` once all partitions are synced.
     pub(super) fn check_sync_progress(&mut self, context: &mut EventContext<'_>) {
         let stall_interval = Duration::from_millis(self.config.gossip_stall_ms);
-        let Some(mut sync) = self.layout_sync.take() else { return };
+        let Some(mut sync) = self.rebalancing_sync.take() else { return };
         for (partition, syncing) in sync.partitions.iter_mut().filter(|(_, syncing)| !syncing.is_synced) {
             syncing
-                .sync_points
+                .sync_points_by_replica
                 .values_mut()
                 .for_each(|point| point.update_progress(*partition, context.local_state, context.now));
-            let me = self.topology.me().replica;
-            let straggler_wait = stall_interval * STRAGGLER_WAIT_STALL_INTERVALS;
-            syncing.is_synced =
-                syncing.check_synced(me, |peer| self.is_connected(peer), straggler_wait, context.now);
+            let me = self.topology.local_origin().replica;
+            let straggler_wait = stall_interval * STRAGGLER_WAIT_IN_GOSSIP_STALL_TIMEOUTS;
+            syncing.is_synced = syncing.check_if_sync_is_complete(
+                me,
+                |peer| self.is_connected(peer),
+                straggler_wait,
+                context.now,
+            );
             if !syncing.is_synced {
                 self.queue_transfer_if_stalled(
                     *partition,
                     syncing,
-                    stall_interval * TRANSFER_DELAY_STALL_INTERVALS,
+                    stall_interval * TRANSFER_DELAY_IN_GOSSIP_STALL_TIMEOUTS,
                     context.now,
                 );
             }
         }
-        if sync.partitions.values().all(|syncing| syncing.is_synced) && context.now >= sync.next_report_at {
-            sync.next_report_at = context.now + stall_interval * REPORT_PERIOD_STALL_INTERVALS;
+        if sync.partitions.values().all(|syncing| syncing.is_synced)
+            && context.now >= sync.next_completion_report_at
+        {
+            sync.next_completion_report_at =
+                context.now + stall_interval * REPORT_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS;
             let layout_version = sync.layout_version;
             let partitions = sync.partitions.keys().copied().collect();
             context.effects.push(Effect::Synced { layout_version, partitions });
         }
-        self.layout_sync = Some(sync);
+        self.rebalancing_sync = Some(sync);
         self.start_queued_transfers(context);
     }
 
     fn queue_transfer_if_stalled(
         &mut self,
         partition: Partition,
-        syncing: &mut PartitionSync,
+        syncing: &mut PartitionSyncProgress,
         stall_timeout: Duration,
         now: Duration,
     ) {
         let is_stalled = |point: &SyncPoint| {
             !point.is_reached && now.saturating_sub(point.last_progress_at) >= stall_timeout
         };
-        let mut stalled_points = syncing.sync_points.iter_mut().filter(|(_, point)| is_stalled(point));
+        let mut stalled_points =
+            syncing.sync_points_by_replica.iter_mut().filter(|(_, point)| is_stalled(point));
         if let Some((from, point)) = stalled_points.next()
-            && !self.active_transfers.contains_key(&partition)
+            && !self.active_transfer_sources.contains_key(&partition)
         {
             point.last_progress_at = now;
-            self.queued_transfers.entry(partition).or_insert(*from);
+            self.queued_transfer_sources.entry(partition).or_insert(*from);
         }
     }
 
@@ -278,12 +293,17 @@ impl Core {
     /// synced. Returns `None` if there is nothing to sync.
     #[must_use]
     pub fn sync_progress(&self) -> Option<(usize, usize)> {
-        let partitions = &self.layout_sync.as_ref()?.partitions;
+        let partitions = &self.rebalancing_sync.as_ref()?.partitions;
         Some((partitions.len(), partitions.values().filter(|syncing| syncing.is_synced).count()))
     }
 
     fn sync_point_mut(&mut self, partition: Partition, replica: ReplicaId) -> Option<&mut SyncPoint> {
-        self.layout_sync.as_mut()?.partitions.get_mut(&partition)?.sync_points.get_mut(&replica)
+        self.rebalancing_sync
+            .as_mut()?
+            .partitions
+            .get_mut(&partition)?
+            .sync_points_by_replica
+            .get_mut(&replica)
     }
 }
 

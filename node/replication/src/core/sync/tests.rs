@@ -229,7 +229,7 @@ fn writes_of_partitioned_former_replica_are_handed_over() {
     net.advance_clock(Duration::from_secs(1));
     net.deliver_all();
     let node = net.nodes.get_mut(&4).unwrap();
-    let effects = node.core.handle(Event::Tick, clock_at(net.now + ONE_MINUTE), &node.engine, &mut rng);
+    let effects = node.core.handle_event(Event::Tick, clock_at(net.now + ONE_MINUTE), &node.engine, &mut rng);
     let vectors = |effect: &Effect| matches!(effect, Effect::Send { message: Message::Vectors { .. }, .. });
     assert!(!effects.iter().any(vectors), "{effects:?}");
 }
@@ -246,9 +246,9 @@ fn sync_point_is_reached_only_when_all_origins_are_covered() {
     };
     let point = vector([5, 3]);
     let mut point = SyncPoint {
-        vector: point,
+        target_vector: point,
         is_reached: false,
-        missing_count: u64::MAX,
+        missing_entry_count: u64::MAX,
         last_progress_at: Duration::ZERO,
         is_transferring: false,
     };
@@ -265,25 +265,35 @@ fn sync_needs_majority_of_a_single_group() {
     let group = |ids: &[u16]| ids.iter().copied().map(ReplicaId).collect::<Vec<_>>();
     let is_reached = |ids: &[u16]| {
         let point = |is_reached| SyncPoint {
-            vector: VersionVector::default(),
+            target_vector: VersionVector::default(),
             is_reached,
-            missing_count: u64::MAX,
+            missing_entry_count: u64::MAX,
             last_progress_at: Duration::ZERO,
             is_transferring: false,
         };
-        let sync_points = ids.iter().map(|id| (ReplicaId(*id), point(true))).collect();
-        let source_groups = vec![group(&[1, 2, 3]), group(&[4, 5])];
-        PartitionSync { source_groups, sync_points, majority_reached_at: None, is_synced: false }
+        let sync_points_by_replica = ids.iter().map(|id| (ReplicaId(*id), point(true))).collect();
+        let source_replica_groups = vec![group(&[1, 2, 3]), group(&[4, 5])];
+        PartitionSyncProgress {
+            source_replica_groups,
+            sync_points_by_replica,
+            caught_up_with_majority_at: None,
+            is_synced: false,
+        }
     };
-    let synced = |ids: &[u16]| is_reached(ids).has_reached_majority(ReplicaId(9));
+    let synced = |ids: &[u16]| is_reached(ids).has_caught_up_with_majority(ReplicaId(9));
     assert!(!synced(&[1]) && synced(&[1, 2]) && !synced(&[4]) && synced(&[4, 5]));
     assert!(!synced(&[1, 4]), "two of different groups");
-    assert!(is_reached(&[1]).has_reached_majority(ReplicaId(2)), "it is one of them itself");
+    assert!(is_reached(&[1]).has_caught_up_with_majority(ReplicaId(2)), "it is one of them itself");
     let done = |connected, now| {
         let mut syncing = is_reached(&[1, 2]);
-        syncing.majority_reached_at = Some(Duration::ZERO);
+        syncing.caught_up_with_majority_at = Some(Duration::ZERO);
         let is_connected = |peer| peer == ReplicaId(connected);
-        syncing.check_synced(ReplicaId(9), is_connected, Duration::from_secs(5), Duration::from_secs(now))
+        syncing.check_if_sync_is_complete(
+            ReplicaId(9),
+            is_connected,
+            Duration::from_secs(5),
+            Duration::from_secs(now),
+        )
     };
     assert!(done(1, 0) && !done(3, 4) && done(3, 5));
 }

@@ -28,7 +28,7 @@ use tonic::transport::{Channel, Endpoint, Server, Uri};
 use tonic::{Request, Status};
 
 use super::memory::{InMemoryReplica, PARTITION_COUNT};
-use crate::{ForwardHandler, Replica, ReplicaError, Replication, ReplicationConfig, SyncReports};
+use crate::{ForwardHandler, MembershipReporter, Replica, ReplicaError, Replication, ReplicationConfig};
 
 pub(super) async fn eventually(what: &str, condition: impl Fn() -> bool) {
     let poll = async {
@@ -49,7 +49,7 @@ pub(super) struct TestNode<R = InMemoryReplica> {
 impl<R> TestNode<R> {
     pub(super) fn stop(&self) {
         self.server_shutdown.cancel();
-        self.replication.shared.shutdown_token.cancel();
+        self.replication.context.shutdown_token.cancel();
     }
 }
 
@@ -104,7 +104,7 @@ impl<R: Replica> Cluster<R> {
     }
 
     pub(super) async fn wait_until_linked(&self) {
-        let linked = |node: &TestNode<R>| node.replication.peers().iter().all(|peer| peer.connected);
+        let linked = |node: &TestNode<R>| node.replication.peer_states().iter().all(|peer| peer.connected);
         eventually("all are linked", || self.nodes.iter().all(linked)).await;
     }
 }
@@ -143,7 +143,7 @@ fn start_node<R: Replica>(
         ..ReplicationConfig::default()
     };
     let channels = Arc::new(PlaintextChannels(format!("n{id}")));
-    let replication = Replication::start_with(
+    let replication = Replication::start_with_replica(
         replica.clone(),
         watch,
         channels,
@@ -160,7 +160,7 @@ fn start_node<R: Replica>(
         request.extensions_mut().insert(PeerIdentity::Node { name, region });
         Ok(request)
     };
-    let service = InterceptedService::new(replication.service(Arc::new(IdLengthHandler)), identify);
+    let service = InterceptedService::new(replication.grpc_service(Arc::new(IdLengthHandler)), identify);
     let incoming = futures::stream::unfold(listener, |listener| async move {
         let (mut stream, _) = listener.accept().await.ok()?;
         let mut name = vec![0; 2];
@@ -189,7 +189,7 @@ fn start_node<R: Replica>(
 struct FailingSyncReports;
 
 #[async_trait::async_trait]
-impl SyncReports for FailingSyncReports {
+impl MembershipReporter for FailingSyncReports {
     async fn report_synced(&self, _: u64) -> Result<(), ReplicaError> {
         Err(ReplicaError("nothing was to be synced".into()))
     }

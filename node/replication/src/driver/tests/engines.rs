@@ -27,7 +27,7 @@ async fn start_engine_cluster(regions: &[&str]) -> Cluster<Engine> {
         let config = EngineConfig { partition_count: PARTITION_COUNT, ..EngineConfig::default() };
         let engine = Engine::open(Arc::new(SimDisk::new().open()), config, Environment::real()).unwrap();
         engine.set_replica(ReplicaId(id));
-        engine.start();
+        engine.start_workers();
         engine
     });
     let cluster = cluster.await;
@@ -66,7 +66,7 @@ async fn concurrent_writes_from_all_regions_converge() {
     let partition = Partition(1);
     let created = write_with_ack(&cluster.nodes[0].replica, create_command()).await;
     let wait = |node: usize, dot| {
-        cluster.nodes[node].replication.wait_acks(partition, dot, Consistency::All, TIMEOUT)
+        cluster.nodes[node].replication.wait_for_confirmations(partition, dot, Consistency::All, TIMEOUT)
     };
     wait(0, created.dot.unwrap()).await.unwrap();
     let fields = ["a", "b", "c", "d", "e"];
@@ -117,7 +117,7 @@ async fn single_attribute_update_is_small_on_the_wire() {
     let mut encoder =
         Encoder::new(BatchContext { sender: engine.origin(), partition_count: PARTITION_COUNT });
     let mut wire_bytes = |entries: &[Arc<LogEntry>]| {
-        let batch = wire::untraced_frame(Kind::Batch(encoder.encode(entries, true, 512).into()));
+        let batch = wire::frame_without_traces(Kind::Batch(encoder.encode(entries, true, 512).into()));
         batch.encoded_len() + FRAMING_BYTES as usize
     };
     let first = wire_bytes(&entries[..1]);
@@ -133,5 +133,5 @@ fn with_realistic_timestamps(entry: &LogEntry, position: u64) -> Arc<LogEntry> {
     let (shape, mut fields) = split_fragment(&entry.fragment, entry.seq).unwrap();
     fields.created_hlc -= (position * 7_919_993 % 86_400_000) << 16;
     fields.timestamp_hlc += (position.min(2) * 1_009 + position * 2) << 16;
-    Arc::new(LogEntry { fragment: shape.fill(&fields), ..entry.clone() })
+    Arc::new(LogEntry { fragment: shape.fill_placeholders(&fields), ..entry.clone() })
 }

@@ -14,10 +14,10 @@ use sojourn_model::session::{Key, Partition, ReplicaId, SecretHash, VersionVecto
 use super::cluster::{Cluster, TestNode, eventually};
 use super::memory::{InMemoryReplica, key_in_partition};
 use crate::fetch::PeerRecord;
-use crate::{LookupMiss, Lookups, Peers, PossiblyStaleDenial, Replication};
+use crate::{LookupMiss, LookupService, PeerAccess, PossiblyStaleDenial, Replication};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
-const INITIAL_SECRET: SecretHash = SecretHash::FIRST;
+const INITIAL_SECRET: SecretHash = SecretHash::ORIGINAL_ID;
 const RECORD_STATE: Bytes = Bytes::from_static(b"full state");
 
 /// A `Peers` wrapper that records the number of keys in each fetch request, and can inject peer faults.
@@ -31,7 +31,7 @@ struct InstrumentedPeers {
 }
 
 #[async_trait]
-impl Peers for InstrumentedPeers {
+impl PeerAccess for InstrumentedPeers {
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration> {
         self.replication.round_trips()
     }
@@ -59,7 +59,7 @@ impl Peers for InstrumentedPeers {
 
 struct LookupHarness {
     peers: Arc<InstrumentedPeers>,
-    lookups: Arc<Lookups>,
+    lookups: Arc<LookupService>,
     replica: Arc<InMemoryReplica>,
 }
 
@@ -72,27 +72,27 @@ impl LookupHarness {
     ) -> Self {
         let replication = node.replication.clone();
         let request_sizes = Mutex::default();
-        let membership = replication.shared.membership.clone();
+        let membership = replication.context.membership.clone();
         let unresponsive_peer = unresponsive_peer.map(ReplicaId);
         let truncating_peer = truncating_peer.map(ReplicaId);
         let peers =
             Arc::new(InstrumentedPeers { replication, request_sizes, unresponsive_peer, truncating_peer });
         let replica = node.replica.clone();
         let env = Environment::real();
-        let lookups = Lookups::new(replica.clone(), peers.clone(), membership, env, per_second_max);
+        let lookups = LookupService::new(replica.clone(), peers.clone(), membership, env, per_second_max);
         Self { peers, lookups, replica }
     }
 
     async fn look_up(&self, key: Key, secret_hash: SecretHash) -> Result<(), LookupMiss> {
         let missing = || async move { self.replica.state(key).is_none().then(PossiblyStaleDenial::default) };
-        self.lookups.verify_denial((key, secret_hash), LOOKUP_TIMEOUT, missing).await
+        self.lookups.verify_denial_with_replicas((key, secret_hash), LOOKUP_TIMEOUT, missing).await
     }
 
     /// Looks up a session that exists locally and has been idle since `idle_from_ms`, unless another region
     /// has used it.
     async fn look_up_idle(&self, key: Key, idle_from_ms: u64) -> Result<(), LookupMiss> {
         let idle = || async move { Some(PossiblyStaleDenial { idle_from_ms: Some(idle_from_ms) }) };
-        self.lookups.verify_denial((key, INITIAL_SECRET), LOOKUP_TIMEOUT, idle).await
+        self.lookups.verify_denial_with_replicas((key, INITIAL_SECRET), LOOKUP_TIMEOUT, idle).await
     }
 
     fn request_sizes(&self) -> Vec<Vec<usize>> {
@@ -126,7 +126,7 @@ async fn first_hit_ends_lookup_and_unresponsive_region_is_reported() {
     let short = Duration::from_millis(1);
     let timed_out = harness
         .lookups
-        .verify_denial((key_in_partition(1), INITIAL_SECRET), short, || async {
+        .verify_denial_with_replicas((key_in_partition(1), INITIAL_SECRET), short, || async {
             Some(PossiblyStaleDenial::default())
         })
         .await;
@@ -148,7 +148,7 @@ async fn completes_partial_record_despite_unresponsive_neighbor() {
         let is_partial = || async move { memory.state(key_in_partition(number)).is_none() };
         harness
             .lookups
-            .complete_partial_record((key_in_partition(number), INITIAL_SECRET), LOOKUP_TIMEOUT, is_partial)
+            .repair_partial_record((key_in_partition(number), INITIAL_SECRET), LOOKUP_TIMEOUT, is_partial)
             .await;
         assert_eq!(harness.replica.state(key_in_partition(number)), Some(RECORD_STATE));
     }
@@ -180,7 +180,7 @@ async fn concurrent_lookups_of_one_id_are_coalesced_and_cached() {
         let results = join_all((0..500).map(|_| harness.look_up(key_in_partition(3), INITIAL_SECRET))).await;
         assert!(results.iter().all(|results| *results == Err(LookupMiss::Everywhere)));
         assert_eq!(
-            harness.lookups.immediate_miss(&(key_in_partition(3), INITIAL_SECRET)),
+            harness.lookups.cached_or_rate_limited_miss(&(key_in_partition(3), INITIAL_SECRET)),
             Some(LookupMiss::Everywhere)
         );
     }
@@ -209,7 +209,7 @@ async fn lookups_are_batched_and_excess_is_rate_limited_not_denied() {
     let slow = LookupHarness::new(&cluster.nodes[0], 1, None, None);
     assert_eq!(slow.look_up(key_in_partition(1), INITIAL_SECRET).await, Err(LookupMiss::Everywhere));
     assert_eq!(
-        slow.lookups.immediate_miss(&(key_in_partition(2), INITIAL_SECRET)),
+        slow.lookups.cached_or_rate_limited_miss(&(key_in_partition(2), INITIAL_SECRET)),
         Some(LookupMiss::TooMany)
     );
 }

@@ -11,7 +11,9 @@ use sojourn_storage::engine::{ClockState, ClockVerdict, Gap, LogEntry, LogPage, 
 use tokio::sync::{broadcast, mpsc};
 
 use crate::core::{ClockBounds, LocalState};
-use crate::{AppliedBatch, Commits, FullState, KeySubscription, NewEntries, Replica, ReplicaError};
+use crate::{
+    AppliedBatch, CommittedEntries, FullState, KeySubscription, LocalWriteSubscription, Replica, ReplicaError,
+};
 
 pub(super) const PARTITION_COUNT: u32 = 4;
 
@@ -113,11 +115,13 @@ impl ReplicaData {
 struct CommitSubscription(broadcast::Receiver<Arc<LogEntry>>);
 
 #[async_trait]
-impl Commits for CommitSubscription {
-    async fn next(&mut self) -> NewEntries {
+impl LocalWriteSubscription for CommitSubscription {
+    async fn next(&mut self) -> CommittedEntries {
         match self.0.recv().await {
-            Ok(entry) => NewEntries { entries: vec![entry], skipped: false },
-            Err(broadcast::error::RecvError::Lagged(_)) => NewEntries { entries: Vec::new(), skipped: true },
+            Ok(entry) => CommittedEntries { entries: vec![entry], skipped: false },
+            Err(broadcast::error::RecvError::Lagged(_)) => {
+                CommittedEntries { entries: Vec::new(), skipped: true }
+            }
             Err(broadcast::error::RecvError::Closed) => std::future::pending().await,
         }
     }
@@ -182,7 +186,7 @@ impl LocalState for InMemoryReplica {
         Default::default()
     }
 
-    fn synced_block(&self) -> u64 {
+    fn first_unsynced_block(&self) -> u64 {
         0
     }
 
@@ -218,7 +222,7 @@ impl Replica for InMemoryReplica {
         assert_ne!(verdict.state, ClockState::Off);
     }
 
-    fn commits(&self) -> Box<dyn Commits> {
+    fn commits(&self) -> Box<dyn LocalWriteSubscription> {
         Box::new(CommitSubscription(self.commits.subscribe()))
     }
 
@@ -271,16 +275,18 @@ impl Replica for InMemoryReplica {
     async fn read_log(&self, ranges: &[LogRange], _bytes_max: usize) -> LogPage {
         let inner = self.inner.lock();
         let mut page = LogPage::default();
-        for &LogRange { partition, origin, after, until } in ranges {
-            if inner.base_vectors.get(&partition).is_some_and(|base| base.get(&origin) > after) {
-                page.truncated.push(partition);
+        for &LogRange { partition, origin, after_seq, last_seq } in ranges {
+            if inner.base_vectors.get(&partition).is_some_and(|base| base.get(&origin) > after_seq) {
+                page.truncated_partitions.push(partition);
                 continue;
             }
             let entries = inner.log.get(&(partition, origin)).into_iter();
             page.entries.extend(
-                entries.flat_map(|by_seq| by_seq.range(after + 1..=until)).map(|(_, entry)| entry.clone()),
+                entries
+                    .flat_map(|by_seq| by_seq.range(after_seq + 1..=last_seq))
+                    .map(|(_, entry)| entry.clone()),
             );
-            page.read_up_to.insert((partition, origin), until);
+            page.last_seq_read.insert((partition, origin), last_seq);
         }
         page
     }
@@ -289,7 +295,7 @@ impl Replica for InMemoryReplica {
 
     fn retire_origins(&self, _: Partition, _: sojourn_model::session::RetiredOrigins) {}
 
-    fn check_for_rollback(&self, _: sojourn_storage::engine::DiskWatermark) {}
+    fn check_for_disk_rollback(&self, _: sojourn_storage::engine::DiskWatermark) {}
 
     fn throttle_writes(&self, _: std::time::Duration) {}
 

@@ -33,14 +33,14 @@ async fn writes_reach_every_node_and_are_confirmed() {
     }
     for (node, (partition, seq)) in &dots {
         let dot = Dot { origin: node.replica.local_origin, seq: *seq };
-        node.replication.wait_acks(*partition, dot, Consistency::All, TIMEOUT).await.unwrap();
+        node.replication.wait_for_confirmations(*partition, dot, Consistency::All, TIMEOUT).await.unwrap();
     }
     assert!(cluster.nodes.iter().all(|node| node.replica.entry_count() == 400));
     let local_node = &cluster.nodes[0];
     let wan_bytes = cluster.nodes[0].replication.wan_sent_bytes_total();
     assert!(wan_bytes > 0);
     let is_caught_up =
-        || local_node.replication.peers().iter().all(|peer| peer.connected && peer.lag_entries == 0);
+        || local_node.replication.peer_states().iter().all(|peer| peer.connected && peer.lag_entries == 0);
     eventually("nothing is under way", is_caught_up).await;
 }
 
@@ -82,8 +82,9 @@ async fn shortfall_names_unreachable_region() {
     cluster.nodes[2].stop();
     let (partition, seq) = cluster.nodes[0].replica.write(key_in_partition(1), b"fragment", true);
     let dot = Dot { origin: cluster.nodes[0].replica.local_origin, seq };
-    let wait =
-        |level, ms| cluster.nodes[0].replication.wait_acks(partition, dot, level, Duration::from_millis(ms));
+    let wait = |level, ms| {
+        cluster.nodes[0].replication.wait_for_confirmations(partition, dot, level, Duration::from_millis(ms))
+    };
     wait(Consistency::LocalQuorum, 10_000).await.unwrap();
     let shortfall = wait(Consistency::EachQuorum, 200).await.unwrap_err();
     assert_eq!(shortfall.missing, [("us".to_owned(), 1)].into());
@@ -98,17 +99,26 @@ async fn quorum_requests_fail_fast_without_reachable_replicas() {
     let (partition, seq) = local_node.replica.write(key_in_partition(1), b"fragment", true);
     let early = Dot { origin: local_node.replica.local_origin, seq };
     let hour = Duration::from_secs(3_600);
-    local_node.replication.wait_acks(partition, early, Consistency::All, hour).await.unwrap();
+    local_node.replication.wait_for_confirmations(partition, early, Consistency::All, hour).await.unwrap();
     cluster.nodes[1].stop();
-    eventually("the link is closed", || !local_node.replication.peers()[0].connected).await;
+    eventually("the link is closed", || !local_node.replication.peer_states()[0].connected).await;
     let (partition, seq) = local_node.replica.write(key_in_partition(1), b"fragment", true);
     let late = Dot { origin: local_node.replica.local_origin, seq };
     let requests = async {
-        local_node.replication.wait_acks(partition, early, Consistency::All, hour).await.unwrap();
-        let unconfirmed =
-            local_node.replication.wait_acks(partition, late, Consistency::LocalQuorum, hour).await;
+        local_node
+            .replication
+            .wait_for_confirmations(partition, early, Consistency::All, hour)
+            .await
+            .unwrap();
+        let unconfirmed = local_node
+            .replication
+            .wait_for_confirmations(partition, late, Consistency::LocalQuorum, hour)
+            .await;
         assert_eq!(unconfirmed.unwrap_err().missing, [("eu".to_owned(), 1)].into());
-        let unread = local_node.replication.fetch(key_in_partition(1), Consistency::LocalQuorum, hour).await;
+        let unread = local_node
+            .replication
+            .fetch_from_quorum(key_in_partition(1), Consistency::LocalQuorum, hour)
+            .await;
         assert_eq!(unread.unwrap_err().missing, [("eu".to_owned(), 1)].into());
     };
     tokio::time::timeout(2 * TIMEOUT, requests).await.expect("it waits though nobody is there");
@@ -141,7 +151,11 @@ async fn records_are_fetched_and_partial_ones_completed() {
     let state = Bytes::from_static(b"full state");
     cluster.nodes[2].replica.put_state(key_in_partition(3), &state);
     let local_node = &cluster.nodes[0];
-    let fetched = local_node.replication.fetch(key_in_partition(3), Consistency::All, TIMEOUT).await.unwrap();
+    let fetched = local_node
+        .replication
+        .fetch_from_quorum(key_in_partition(3), Consistency::All, TIMEOUT)
+        .await
+        .unwrap();
     assert_eq!(fetched.len(), 2);
     let from = |replica| fetched.iter().find(|fetched| fetched.replica == ReplicaId(replica)).unwrap();
     assert_eq!((&from(3).state, &from(2).state), (&Some(state.clone()), &None));
@@ -153,7 +167,7 @@ async fn records_are_fetched_and_partial_ones_completed() {
     cluster.nodes[1].stop();
     let shortfall = local_node
         .replication
-        .fetch(key_in_partition(3), Consistency::LocalQuorum, TIMEOUT)
+        .fetch_from_quorum(key_in_partition(3), Consistency::LocalQuorum, TIMEOUT)
         .await
         .unwrap_err();
     assert_eq!(shortfall.missing, [("eu".to_owned(), 1)].into());
@@ -167,7 +181,7 @@ async fn forwards_requests_and_fails_fast_when_peer_is_down() {
         Call::Touch(TouchRequest { session_id: session_id.into(), ..TouchRequest::default() })
     };
     let replication = &cluster.nodes[0].replication;
-    assert!(replication.supports_encrypted_ids(ReplicaId(2)), "so its calls go there sealed");
+    assert!(replication.peer_supports_encrypted_session_ids(ReplicaId(2)), "so its calls go there sealed");
     let calls = (0..500).map(|number| async move {
         let id = "x".repeat(number);
         match replication.forward(ReplicaId(2), call(&id), TIMEOUT).await.unwrap() {
@@ -177,7 +191,7 @@ async fn forwards_requests_and_fails_fast_when_peer_is_down() {
     });
     futures::future::join_all(calls).await;
     cluster.nodes[1].stop();
-    eventually("the link is closed", || !replication.peers()[0].connected).await;
+    eventually("the link is closed", || !replication.peer_states()[0].connected).await;
     let result = replication.forward(ReplicaId(2), call(""), TIMEOUT).await;
     assert_eq!(result, Err(ForwardError::Unreachable(ReplicaId(2))));
 }

@@ -8,18 +8,18 @@ use parking_lot::Mutex;
 use sojourn_model::session::Key;
 
 /// The maximum number of cached records. A full cache is cleared completely.
-const ENTRIES_MAX: usize = 4_096;
+const CACHED_RECORDS_MAX: usize = 4_096;
 
 /// A cache of values that were decoded from records.
-pub(super) struct DecodedCache<T>(Mutex<HashMap<Key, (Bytes, Arc<T>)>>);
+pub(super) struct DecodedRecordCache<T>(Mutex<HashMap<Key, (Bytes, Arc<T>)>>);
 
-impl<T> Default for DecodedCache<T> {
+impl<T> Default for DecodedRecordCache<T> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<T> DecodedCache<T> {
+impl<T> DecodedRecordCache<T> {
     /// Returns the cached value for `state`, or calls `decode` and caches its result.
     ///
     /// Records are compared by address and length. This is safe because the cache keeps a reference to the
@@ -38,7 +38,7 @@ impl<T> DecodedCache<T> {
         }
         let value = Arc::new(decode()?);
         let mut entries = self.0.lock();
-        if entries.len() >= ENTRIES_MAX {
+        if entries.len() >= CACHED_RECORDS_MAX {
             entries.clear();
         }
         entries.insert(key, (state.clone(), value.clone()));
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn decodes_record_once_until_it_changes() {
-        let cache = DecodedCache::default();
+        let cache = DecodedRecordCache::default();
         let key = Key([1; 16]);
         let read = |state: &Bytes, value: u8| {
             cache.get_or_decode(key, state, || Ok::<_, ()>(value)).map(|cached| *cached)
@@ -65,12 +65,12 @@ mod tests {
 
     #[test]
     fn cache_size_is_bounded() {
-        let cache = DecodedCache::default();
-        for number in 0..2 * ENTRIES_MAX as u64 {
+        let cache = DecodedRecordCache::default();
+        for number in 0..2 * CACHED_RECORDS_MAX as u64 {
             let mut key = Key([0; 16]);
             key.0[..8].copy_from_slice(&number.to_be_bytes());
             cache.get_or_decode(key, &Bytes::from(vec![0; 8]), || Ok::<_, ()>(number)).unwrap();
-            assert!(cache.0.lock().len() <= ENTRIES_MAX);
+            assert!(cache.0.lock().len() <= CACHED_RECORDS_MAX);
         }
     }
 }

@@ -9,24 +9,24 @@ use sojourn_model::directory::{OnSessionsMax, Principal, SessionEndCause, Sessio
 use sojourn_model::session::{Key, SecretHash, VersionVector};
 use sojourn_storage::engine::{Committed, ExecuteOptions};
 
-use super::PrincipalScope;
+use super::PrincipalLoadScope;
 use super::session_limit::excess_session_count;
 use crate::coordinator::validity::revoked_by_principal_error;
 use crate::coordinator::write::{WritePlan, login_principal};
-use crate::coordinator::{Coordinator, Deadline, ResolvedWriteOptions, Target, check_principal};
+use crate::coordinator::{Coordinator, Deadline, ResolvedWriteOptions, SessionTarget, check_principal};
 
 /// The maximum length of a device name, in bytes.
-const DEVICE_BYTES_MAX: usize = 128;
+const DEVICE_NAME_BYTES_MAX: usize = 128;
 
 /// A login that must be added to its principal's session list before the session is written.
 pub struct PendingLogin {
     namespace: String,
-    target: Target,
-    device: String,
+    target: SessionTarget,
+    device_name: String,
     /// The session's absolute deadline, in milliseconds since the Unix epoch.
     absolute_deadline_ms: u64,
     command: Command,
-    options: ExecuteOptions,
+    execute_options: ExecuteOptions,
 }
 
 impl PendingLogin {
@@ -34,42 +34,46 @@ impl PendingLogin {
         Box::new(Self {
             namespace: namespace.to_owned(),
             target: plan.target,
-            device: plan.device.to_owned(),
-            absolute_deadline_ms: plan.prior_state.absolute_deadline_ms,
+            device_name: plan.device_name.to_owned(),
+            absolute_deadline_ms: plan.state_before_write.absolute_deadline_ms,
             command: Command::clone(&plan.command),
-            options: plan.resolved_options.execute_options(plan.target),
+            execute_options: plan.resolved_options.to_execute_options(plan.target),
         })
     }
 }
 
 /// Identifies a session's entry in its principal's session list.
-pub struct Listing {
+pub struct SessionListEntryId {
     namespace: String,
     principal: String,
-    key: Key,
+    session_key: Key,
 }
 
-impl Listing {
-    pub(in crate::coordinator) fn new(namespace: &str, principal: &str, key: Key) -> Box<Self> {
-        Box::new(Self { namespace: namespace.to_owned(), principal: principal.to_owned(), key })
+impl SessionListEntryId {
+    pub(in crate::coordinator) fn new(namespace: &str, principal: &str, session_key: Key) -> Box<Self> {
+        Box::new(Self { namespace: namespace.to_owned(), principal: principal.to_owned(), session_key })
     }
 }
 
 /// A change to a principal's record that permanently revokes the sessions above its session limit.
-pub struct Eviction {
+pub struct PendingEviction {
     namespace: String,
     principal: String,
-    changes: Changes,
+    principal_changes: Changes,
 }
 
-impl Eviction {
-    pub(in crate::coordinator) fn new(locator: PrincipalLocator<'_>, changes: Changes) -> Self {
-        Self { namespace: locator.namespace.to_owned(), principal: locator.principal.to_owned(), changes }
+impl PendingEviction {
+    pub(in crate::coordinator) fn new(locator: PrincipalLocator<'_>, principal_changes: Changes) -> Self {
+        Self {
+            namespace: locator.namespace.to_owned(),
+            principal: locator.principal.to_owned(),
+            principal_changes,
+        }
     }
 }
 
-pub(in crate::coordinator) fn check_device(device: &str) -> Result<(), Failure> {
-    if device.len() <= DEVICE_BYTES_MAX && !device.contains('\0') {
+pub(in crate::coordinator) fn check_device_name(device: &str) -> Result<(), Failure> {
+    if device.len() <= DEVICE_NAME_BYTES_MAX && !device.contains('\0') {
         return Ok(());
     }
     Err(Failure::invalid_field("changes.device", "at most 128 bytes long, with no NUL byte")
@@ -78,8 +82,8 @@ pub(in crate::coordinator) fn check_device(device: &str) -> Result<(), Failure> 
 
 /// Returns which parts of a principal's data a login or logout must load. The whole session list is needed
 /// only to enforce a session limit, and the limit keeps that list short.
-fn scope_for_login(key: Key, sessions_max: usize) -> PrincipalScope {
-    if sessions_max > 0 { PrincipalScope::Full } else { PrincipalScope::Session(key) }
+fn load_scope_for_login(key: Key, sessions_max: usize) -> PrincipalLoadScope {
+    if sessions_max > 0 { PrincipalLoadScope::Full } else { PrincipalLoadScope::SingleSession(key) }
 }
 
 impl Coordinator {
@@ -90,34 +94,35 @@ impl Coordinator {
         name: &str,
         now_ms: u64,
     ) -> Result<Arc<Principal>, Failure> {
-        self.load_principal_in_scope(namespace, name, PrincipalScope::Full, now_ms).await
+        self.load_principal_with_scope(namespace, name, PrincipalLoadScope::Full, now_ms).await
     }
 
-    async fn load_principal_in_scope(
+    async fn load_principal_with_scope(
         &self,
         namespace: &str,
         name: &str,
-        scope: PrincipalScope,
+        scope: PrincipalLoadScope,
         now_ms: u64,
     ) -> Result<Arc<Principal>, Failure> {
-        let locator = self.directory.principal_locator(namespace, name);
+        let locator = self.global_records.principal_locator(namespace, name);
         let principal = self.drive_with_default_deadline(|progress| {
-            self.directory.principal(locator, scope, now_ms, &progress.loaded_records)
+            self.global_records.try_get_principal(locator, scope, now_ms, &progress.loaded_records)
         });
         Ok(principal.await?.unwrap_or_default())
     }
 
     /// Returns the login time in a session's list entry, in milliseconds since the Unix epoch, or `None` if
     /// the session is not listed.
-    pub async fn listed_login_ms(
+    pub async fn load_login_time_ms(
         &self,
         namespace: &str,
         name: &str,
         key: Key,
         now_ms: u64,
     ) -> Result<Option<u64>, Failure> {
-        let principal =
-            self.load_principal_in_scope(namespace, name, PrincipalScope::Session(key), now_ms).await?;
+        let principal = self
+            .load_principal_with_scope(namespace, name, PrincipalLoadScope::SingleSession(key), now_ms)
+            .await?;
         Ok(principal.sessions_newest_first(now_ms).find(|entry| entry.key == key).map(|entry| entry.login_ms))
     }
 
@@ -126,7 +131,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The engine would reject the session write, or the principal has reached the policy's session limit.
-    pub(in crate::coordinator) async fn begin_login(
+    pub(in crate::coordinator) async fn add_login_to_session_list(
         &self,
         login: &PendingLogin,
         deadline: Deadline,
@@ -140,35 +145,42 @@ impl Coordinator {
         // A login may evict the principal's oldest session, so first check that the engine would accept the
         // write.
         if policy.sessions_max() > 0
-            && let Err(error) = self.engine.dry_run(login.target.key, &login.command, &login.options).await
+            && let Err(error) =
+                self.engine.dry_run_command(login.target.key, &login.command, &login.execute_options).await
         {
             return Err(self.handle_rejected_write(login.target, error).await);
         }
-        let listing = Listing::new(&login.namespace, name, login.target.key);
-        self.add_to_session_list(&listing, &login.device, login.absolute_deadline_ms, deadline).await
+        let listing = SessionListEntryId::new(&login.namespace, name, login.target.key);
+        self.add_to_session_list(&listing, &login.device_name, login.absolute_deadline_ms, deadline).await
     }
 
     /// Adds a session to its principal's session list, and enforces the session limit. Returns the
     /// principal's earlier global logouts, which must not revoke the session.
     pub(in crate::coordinator) async fn add_to_session_list(
         &self,
-        listing: &Listing,
+        listing: &SessionListEntryId,
         device: &str,
-        deadline_ms: u64,
+        absolute_deadline_ms: u64,
         deadline: Deadline,
     ) -> Result<VersionVector, Failure> {
-        let Listing { namespace, principal: name, key } = listing;
+        let SessionListEntryId { namespace, principal: name, session_key } = listing;
         if name.is_empty() {
             return Ok(VersionVector::new());
         }
         let policy = self.load_policy(namespace).await?;
         let now_ms = self.engine.trusted_wall_ms()?;
-        let key = *key;
+        let session_key = *session_key;
         let sessions_max = policy.sessions_max();
-        let principal =
-            self.load_principal_in_scope(namespace, name, scope_for_login(key, sessions_max), now_ms).await?;
+        let principal = self
+            .load_principal_with_scope(
+                namespace,
+                name,
+                load_scope_for_login(session_key, sessions_max),
+                now_ms,
+            )
+            .await?;
         let (existing_entries, other_entries): (Vec<&SessionListEntry>, Vec<&SessionListEntry>) =
-            principal.sessions_newest_first(now_ms).partition(|entry| entry.key == key);
+            principal.sessions_newest_first(now_ms).partition(|entry| entry.key == session_key);
         // Entries of expired or revoked sessions still count toward the limit, so remove those before
         // rejecting the login or evicting a valid session.
         let stale_keys =
@@ -188,30 +200,35 @@ impl Coordinator {
             _ => device.into(),
         };
         let region = self.router.region().into();
-        let entry =
-            SessionListEntry { login_ms: principal.next_login_ms(now_ms), key, deadline_ms, region, device };
+        let entry = SessionListEntry {
+            login_ms: principal.next_login_ms(now_ms),
+            key: session_key,
+            deadline_ms: absolute_deadline_ms,
+            region,
+            device,
+        };
         let changes = principal.record_login(&entry, sessions_max, &stale_keys, now_ms);
         self.write_session_list(namespace, name, changes, deadline).await?;
-        Ok(principal.epoch())
+        Ok(principal.revocation_vector())
     }
 
     /// Copies a session's list entry into its principal's newest record. A principal has one record per
     /// 100-day period, so the entry would otherwise expire with an older record.
-    pub(in crate::coordinator) async fn renew_listing(
+    pub(in crate::coordinator) async fn renew_session_list_entry(
         &self,
-        listing: &Listing,
+        listing: &SessionListEntryId,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let Listing { namespace, principal: name, key } = listing;
+        let SessionListEntryId { namespace, principal: name, session_key } = listing;
         let principal = self
-            .load_principal_in_scope(
+            .load_principal_with_scope(
                 namespace,
                 name,
-                PrincipalScope::Session(*key),
+                PrincipalLoadScope::SingleSession(*session_key),
                 self.engine.trusted_wall_ms()?,
             )
             .await?;
-        let Some(changes) = principal.relist_session(key) else { return Ok(()) };
+        let Some(changes) = principal.relist_session(session_key) else { return Ok(()) };
         self.write_session_list(namespace, name, changes, deadline).await
     }
 
@@ -255,8 +272,8 @@ impl Coordinator {
 
     /// Writes a pending eviction, and returns the error to send to the client whose session exceeded the
     /// session limit.
-    pub(in crate::coordinator) async fn evict(&self, eviction: Eviction) -> Failure {
-        self.persist_eviction(&eviction.namespace, &eviction.principal, eviction.changes).await;
+    pub(in crate::coordinator) async fn evict_excess_sessions(&self, eviction: PendingEviction) -> Failure {
+        self.persist_eviction(&eviction.namespace, &eviction.principal, eviction.principal_changes).await;
         revoked_by_principal_error(&SessionEndCause::BySessionsMax)
     }
 
@@ -264,17 +281,19 @@ impl Coordinator {
     /// not make the session valid again.
     pub(in crate::coordinator) async fn remove_from_session_list(
         &self,
-        listing: &Listing,
+        listing: &SessionListEntryId,
         deadline: Deadline,
     ) {
-        let Listing { namespace, principal: name, key } = listing;
+        let SessionListEntryId { namespace, principal: name, session_key } = listing;
         let Ok(now_ms) = self.engine.trusted_wall_ms() else { return };
         let Ok(policy) = self.load_policy(namespace).await else { return };
-        let scope = scope_for_login(*key, policy.sessions_max());
-        let Ok(principal) = self.load_principal_in_scope(namespace, name, scope, now_ms).await else {
+        let scope = load_scope_for_login(*session_key, policy.sessions_max());
+        let Ok(principal) = self.load_principal_with_scope(namespace, name, scope, now_ms).await else {
             return;
         };
-        let Some(changes) = principal.unlist_session(key, policy.sessions_max(), now_ms) else { return };
+        let Some(changes) = principal.unlist_session(session_key, policy.sessions_max(), now_ms) else {
+            return;
+        };
         let result =
             self.update_principal(namespace, name, changes, ResolvedWriteOptions::default(), deadline).await;
         if let Err(failure) = result {
@@ -297,7 +316,7 @@ impl Coordinator {
     ) -> Result<Committed, Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
         let (key, expires_at_ms) =
-            self.directory.principal_locator(namespace, principal).current_record(now_ms);
+            self.global_records.principal_locator(namespace, principal).current_record(now_ms);
         let timeout_ms = expires_at_ms.saturating_sub(now_ms).max(PERIOD_MS);
         let changes = Principal::with_principal_name(changes, principal);
         let create = Create {
@@ -314,29 +333,35 @@ impl Coordinator {
         &self,
         key: Key,
         create: Create,
-        ResolvedWriteOptions { options, limits, needs_receipt, .. }: ResolvedWriteOptions,
+        ResolvedWriteOptions { client_options, session_limits, needs_receipt, .. }: ResolvedWriteOptions,
         deadline: Deadline,
     ) -> Result<Committed, Failure> {
-        let target = Target { key, partition: self.global_partition(), shown: SecretHash::FIRST };
+        let target =
+            SessionTarget { key, partition: self.global_partition(), shown: SecretHash::ORIGINAL_ID };
         let resolved_options = || ResolvedWriteOptions {
-            options: options.clone(),
-            limits: limits.clone(),
+            client_options: client_options.clone(),
+            session_limits: session_limits.clone(),
             needs_receipt,
             is_new_key: false,
         };
         let update = || Command::Update(Update { changes: create.changes.clone(), ..Update::default() });
-        match self.write_unchecked(target, update(), resolved_options(), deadline).await {
+        match self.write_without_validity_check(target, update(), resolved_options(), deadline).await {
             Err(failure) if failure.reason() == Reason::SessionNotFound => {}
             result => return result,
         }
         match self
-            .write_unchecked(target, Command::Create(create.clone()), resolved_options(), deadline)
+            .write_without_validity_check(
+                target,
+                Command::Create(create.clone()),
+                resolved_options(),
+                deadline,
+            )
             .await
         {
             // A concurrent request has created the record, so retry the update.
             Err(failure) if failure.reason() == Reason::SessionExists => {}
             result => return result,
         }
-        self.write_unchecked(target, update(), resolved_options(), deadline).await
+        self.write_without_validity_check(target, update(), resolved_options(), deadline).await
     }
 }

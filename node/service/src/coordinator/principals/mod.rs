@@ -6,6 +6,6 @@ mod records;
 mod session_limit;
 mod sessions;
 
-pub(super) use login::{Eviction, Listing, PendingLogin, check_device};
-pub(super) use records::{DirectoryReader, EffectivePolicy, PrincipalScope};
+pub(super) use login::{PendingEviction, PendingLogin, SessionListEntryId, check_device_name};
+pub(super) use records::{EffectivePolicy, GlobalRecordReader, PrincipalLoadScope};
 pub use sessions::{ListedSession, PrincipalName};

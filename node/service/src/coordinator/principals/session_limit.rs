@@ -6,8 +6,8 @@ use std::time::Duration;
 use sojourn_model::directory::{Policy, Principal, SessionListEntry};
 use sojourn_model::session::{Key, SessionView};
 
-use crate::coordinator::validity::{AccessKind, check_record};
-use crate::coordinator::{Coordinator, Deadline, Denial};
+use crate::coordinator::validity::{AccessKind, check_record_validity};
+use crate::coordinator::{Coordinator, Deadline, DenialReason};
 
 /// How long after a login its session list entry may exist without the session, in milliseconds. After that,
 /// the entry counts as stale. The delay is needed because the entry is written before the session, and may
@@ -15,7 +15,7 @@ use crate::coordinator::{Coordinator, Deadline, Denial};
 const MISSING_SESSION_GRACE_MS: u64 = 60_000;
 
 /// The maximum number of session list entries that one login checks for sessions that have ended.
-const ENTRIES_CHECKED_MAX: usize = 64;
+const ENTRIES_CHECKED_PER_LOGIN_MAX: usize = 64;
 
 /// Returns how many of a principal's existing sessions must be removed so that one more fits within the
 /// session limit.
@@ -42,10 +42,10 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Vec<Key> {
         // Leave most of the request's time for the login itself.
-        let until = self.env.clock.monotonic() + deadline.wait_budget(&*self.env.clock) / 4;
+        let until = self.env.clock.monotonic() + deadline.remaining_wait_time(&*self.env.clock) / 4;
         let excess_count = excess_session_count(policy, listed.len());
         let mut stale_keys = Vec::new();
-        for entry in listed.iter().rev().take(ENTRIES_CHECKED_MAX) {
+        for entry in listed.iter().rev().take(ENTRIES_CHECKED_PER_LOGIN_MAX) {
             if stale_keys.len() >= excess_count {
                 break;
             }
@@ -75,13 +75,15 @@ impl Coordinator {
             return now_ms > entry.login_ms.saturating_add(MISSING_SESSION_GRACE_MS);
         };
         let Ok(mut view) = SessionView::open(&state, &self.decode_limits) else { return false };
-        match check_record(&mut view, AccessKind::Inspect, policy, now_ms) {
-            Err(_) | Ok(Err(Denial::Partial)) => false,
+        match check_record_validity(&mut view, AccessKind::InspectByKey, policy, now_ms) {
+            Err(_) | Ok(Err(DenialReason::PartiallyReplicated)) => false,
             Ok(Err(_)) => true,
             // A session that now belongs to another principal, or has no login yet, must not be revoked.
             Ok(Ok(valid)) => valid.auth.is_some_and(|auth| {
                 auth.principal == name
-                    && principal.end_cause_for_epoch(&entry.key, &auth.epoch_seen, 0, now_ms).is_some()
+                    && principal
+                        .end_cause_given_seen_logouts(&entry.key, &auth.seen_global_logouts, 0, now_ms)
+                        .is_some()
             }),
         }
     }

@@ -10,10 +10,10 @@ use sojourn_model::directory::{Policy, Principal, SessionListEntry};
 use sojourn_model::session::{Key, SecretHash, Session, SessionView};
 use sojourn_replication::{Consistency, PossiblyStaleDenial};
 
-use crate::coordinator::validation::{check_namespace, check_principal, check_reason};
-use crate::coordinator::validity::{AccessKind, check_record};
+use crate::coordinator::validation::{check_namespace, check_principal, check_revocation_reason};
+use crate::coordinator::validity::{AccessKind, check_record_validity};
 use crate::coordinator::{
-    Coordinator, Deadline, Receipt, ReceiptWait, ResolvedWriteOptions, Target, WriteOptions,
+    Coordinator, Deadline, Receipt, ReceiptWait, ResolvedWriteOptions, SessionTarget, WriteOptions,
 };
 
 /// Identifies a principal by its namespace and name.
@@ -58,7 +58,7 @@ impl Coordinator {
         name: PrincipalName<'_>,
         deadline: Deadline,
     ) -> Result<Vec<ListedSession>, Failure> {
-        name.check()?;
+        name.validate()?;
         self.require_caught_up().await?;
         let now_ms = self.engine.trusted_wall_ms()?;
         let principal = self.load_principal(name.namespace, name.principal, now_ms).await?;
@@ -98,25 +98,30 @@ impl Coordinator {
             last_seen_ms: 0,
             level: 0,
         };
-        let wait = deadline.wait_budget(&*self.env.clock);
+        let wait = deadline.remaining_wait_time(&*self.env.clock);
         // If the record is unavailable, the session may still be valid, so list it without the details.
         let Ok(state) = self.fetch_session_state(self.target_for_key(entry.key), wait).await else {
             return Ok(Some(listed));
         };
         let Some(state) = state else { return Ok(None) };
         let mut view = SessionView::open(&state, &self.decode_limits)?;
-        let Ok(valid) = check_record(&mut view, AccessKind::Inspect, policy, now_ms)? else {
+        let Ok(valid) = check_record_validity(&mut view, AccessKind::InspectByKey, policy, now_ms)? else {
             return Ok(None);
         };
         let Some(auth) = valid.auth.filter(|auth| auth.principal == name.principal) else { return Ok(None) };
         if principal
-            .end_cause_for_epoch(&entry.key, &auth.epoch_seen, policy.sessions_max(), now_ms)
+            .end_cause_given_seen_logouts(
+                &entry.key,
+                &auth.seen_global_logouts,
+                policy.sessions_max(),
+                now_ms,
+            )
             .is_some()
         {
             return Ok(None);
         }
         (listed.created_at_ms, listed.last_seen_ms) = (view.created().wall_ms(), view.last_seen_ms());
-        listed.level = auth.level;
+        listed.level = auth.assurance_level;
         Ok(Some(listed))
     }
 
@@ -127,7 +132,7 @@ impl Coordinator {
     pub async fn is_live_by_key(&self, key: Key, deadline: Deadline) -> Result<bool, Failure> {
         self.require_caught_up().await?;
         let target = self.target_for_key(key);
-        match self.fetch_session_state(target, deadline.wait_budget(&*self.env.clock)).await? {
+        match self.fetch_session_state(target, deadline.remaining_wait_time(&*self.env.clock)).await? {
             Some(state) => self.is_live(target, &state, self.engine.trusted_wall_ms()?).await,
             None => Ok(false),
         }
@@ -137,17 +142,17 @@ impl Coordinator {
     /// partition, fetches the state from a quorum of this region's replicas and merges the responses.
     pub(super) async fn fetch_session_state(
         &self,
-        target: Target,
+        target: SessionTarget,
         wait: Duration,
     ) -> Result<Option<Bytes>, Failure> {
         if self.router.serves_partition(target.partition) {
             return Ok(self.engine.read(target.key).await?.map(|record| record.state));
         }
-        let fetched = self.replicas.fetch(target.key, Consistency::LocalQuorum, wait).await;
+        let fetched = self.replica_client.fetch(target.key, Consistency::LocalQuorum, wait).await;
         let fetched = fetched
             .map_err(|shortfall| Failure::new(Reason::ReadConsistencyNotReached, shortfall.to_string()))?;
         let states = fetched.iter().filter_map(|fetched| fetched.state.as_ref());
-        Ok(Session::merged(states, &self.decode_limits)?.map(|session| session.encode()))
+        Ok(Session::decode_and_merge(states, &self.decode_limits)?.map(|session| session.encode()))
     }
 
     /// Permanently revokes one of a principal's sessions.
@@ -163,8 +168,8 @@ impl Coordinator {
         wait: ReceiptWait,
         deadline: Deadline,
     ) -> Result<Receipt, Failure> {
-        name.check()?;
-        check_reason(reason)?;
+        name.validate()?;
+        check_revocation_reason(reason)?;
         let now_ms = self.engine.trusted_wall_ms()?;
         let mut principal = self.load_principal(name.namespace, name.principal, now_ms).await?;
         // The login may have happened on another node and not have replicated yet.
@@ -189,9 +194,9 @@ impl Coordinator {
         now_ms: u64,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        self.engine.health()?;
+        self.engine.check_writable()?;
         let (record, _) =
-            self.directory.principal_locator(name.namespace, name.principal).current_record(now_ms);
+            self.global_records.principal_locator(name.namespace, name.principal).current_record(now_ms);
         let is_unlisted = || async {
             let trusted_ms = self.engine.trusted_wall_ms().ok()?;
             let principal = self.load_principal(name.namespace, name.principal, trusted_ms).await.ok()?;
@@ -200,7 +205,10 @@ impl Coordinator {
         // All logins share one record. Include the session key in the lookup ID, so that each login gets its
         // own lookup.
         let login = (record, SecretHash(session.0));
-        Ok(self.lookups.verify_denial(login, deadline.wait_budget(&*self.env.clock), is_unlisted).await?)
+        Ok(self
+            .lookups
+            .verify_denial_with_replicas(login, deadline.remaining_wait_time(&*self.env.clock), is_unlisted)
+            .await?)
     }
 
     /// Performs a global logout: permanently revokes all of a principal's sessions, except `exempt_session`
@@ -216,7 +224,7 @@ impl Coordinator {
         wait: ReceiptWait,
         deadline: Deadline,
     ) -> Result<Receipt, Failure> {
-        name.check()?;
+        name.validate()?;
         let logout_id = self.env.rng.with(|rng| rng.random());
         let now_ms = self.engine.trusted_wall_ms()?;
         // A global logout does not depend on the session list, so continue even if the list cannot be read.
@@ -231,14 +239,14 @@ impl Coordinator {
         &self,
         name: PrincipalName<'_>,
         changes: Changes,
-        options: WriteOptions,
+        client_options: WriteOptions,
         wait: ReceiptWait,
         deadline: Deadline,
     ) -> Result<Receipt, Failure> {
         let awaited_regions = self.resolve_awaited_regions(wait, self.global_partition())?;
-        let options = self.resolve_write_options(name.namespace, options).await?;
+        let client_options = self.resolve_write_options(name.namespace, client_options).await?;
         let resolved_options =
-            ResolvedWriteOptions { options, needs_receipt: true, ..ResolvedWriteOptions::default() };
+            ResolvedWriteOptions { client_options, needs_receipt: true, ..ResolvedWriteOptions::default() };
         let committed = self
             .update_principal(name.namespace, name.principal, changes, resolved_options, deadline)
             .await?;
@@ -258,7 +266,7 @@ impl PrincipalName<'_> {
     ///
     /// # Errors
     /// Either name is invalid.
-    pub fn check(self) -> Result<(), Failure> {
+    pub fn validate(self) -> Result<(), Failure> {
         check_namespace(self.namespace)?;
         check_principal(self.principal)
     }
@@ -290,5 +298,13 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<Receipt, Failure> {
         self.revoke_all_sessions(name, exempt_session, options, wait, deadline).await
+    }
+}
+
+impl PrincipalName<'_> {
+    #[deprecated(note = "renamed to `validate`")]
+    #[doc(hidden)]
+    pub fn check(self) -> Result<(), Failure> {
+        self.validate()
     }
 }

@@ -7,17 +7,17 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_replication::RegionCoverage;
 
 use crate::coordinator::{
-    LiveSession, Outcome, ReadResult, Receipt, RegionStaleness, RevokeResult, WriteResult,
+    LiveSession, OperationOutcome, ReadResult, Receipt, RegionStaleness, RevokeResult, WriteResult,
 };
-use crate::service::Response;
+use crate::service::SessionResponse;
 
 /// Converts another node's reply into a response, or into the error that the node returned.
-pub fn decode_response(reply: Reply) -> Result<Response, Failure> {
-    let (outcome, key, replica_id, session_id) = match reply {
+pub fn decode_response(reply: Reply) -> Result<SessionResponse, Failure> {
+    let (outcome, session_key, replica_id, new_session_id) = match reply {
         Reply::Get(read) => {
             let staleness =
                 |pb::RegionStaleness { region, staleness_ms }| RegionStaleness { region, staleness_ms };
-            let key = session_key(read.session.as_ref());
+            let session_key = session_key_or_zeros(read.session.as_ref());
             let result = ReadResult {
                 session: decode_session(read.session.unwrap_or_default()),
                 causal_token: read.causal_token,
@@ -25,13 +25,18 @@ pub fn decode_response(reply: Reply) -> Result<Response, Failure> {
                 staleness: read.revocations_staleness.into_iter().map(staleness).collect(),
                 answered_at_ms: read.answered_at_ms,
             };
-            (Outcome::Read(result), key, read.replica_id, String::new())
+            (OperationOutcome::Read(result), session_key, read.replica_id, String::new())
         }
-        Reply::Create(pb::CreateResponse { session_id, session: created, causal_token, replica_id }) => {
-            let key = session_key(created.as_ref());
+        Reply::Create(pb::CreateResponse {
+            session_id: new_session_id,
+            session: created,
+            causal_token,
+            replica_id,
+        }) => {
+            let session_key = session_key_or_zeros(created.as_ref());
             let written =
                 WriteResult { session: created.map(decode_session), causal_token, ..WriteResult::default() };
-            (Outcome::Created(written), key, replica_id, session_id)
+            (OperationOutcome::Created(written), session_key, replica_id, new_session_id)
         }
         Reply::Update(pb::UpdateResponse {
             session: updated,
@@ -39,24 +44,29 @@ pub fn decode_response(reply: Reply) -> Result<Response, Failure> {
             replica_id,
             expires_after_ms,
         }) => {
-            let key = session_key(updated.as_ref());
+            let session_key = session_key_or_zeros(updated.as_ref());
             let written = WriteResult {
                 session: updated.map(decode_session),
                 causal_token,
                 expires_at_ms: 0,
                 expires_after_ms,
             };
-            (Outcome::Updated(written), key, replica_id, String::new())
+            (OperationOutcome::Updated(written), session_key, replica_id, String::new())
         }
         Reply::Touch(pb::TouchResponse { expires_at_ms, causal_token, replica_id, expires_after_ms }) => {
             let written = WriteResult { session: None, causal_token, expires_at_ms, expires_after_ms };
-            (Outcome::Touched(written), session_key(None), replica_id, String::new())
+            (OperationOutcome::Touched(written), session_key_or_zeros(None), replica_id, String::new())
         }
-        Reply::Rotate(pb::RotateResponse { session_id, session: rotated, causal_token, replica_id }) => {
-            let key = session_key(rotated.as_ref());
+        Reply::Rotate(pb::RotateResponse {
+            session_id: new_session_id,
+            session: rotated,
+            causal_token,
+            replica_id,
+        }) => {
+            let session_key = session_key_or_zeros(rotated.as_ref());
             let written =
                 WriteResult { session: rotated.map(decode_session), causal_token, ..WriteResult::default() };
-            (Outcome::Rotated(written), key, replica_id, session_id)
+            (OperationOutcome::Rotated(written), session_key, replica_id, new_session_id)
         }
         Reply::Revoke(pb::RevokeResponse {
             revoked_at_ms,
@@ -67,20 +77,23 @@ pub fn decode_response(reply: Reply) -> Result<Response, Failure> {
         }) => {
             let revoked =
                 RevokeResult { revoked_at_ms, reason, causal_token, receipt: decode_receipt(applied) };
-            (Outcome::Revoked(revoked), session_key(None), replica_id, String::new())
+            (OperationOutcome::Revoked(revoked), session_key_or_zeros(None), replica_id, String::new())
         }
-        Reply::Receipt(reply) => {
-            (Outcome::Receipt(decode_receipt(reply.receipt)), session_key(None), 0, String::new())
-        }
+        Reply::Receipt(reply) => (
+            OperationOutcome::Receipt(decode_receipt(reply.receipt)),
+            session_key_or_zeros(None),
+            0,
+            String::new(),
+        ),
         Reply::Error(error) => return Err(error.into()),
         // A batch is forwarded as single reads.
         Reply::BatchGet(_) => return Err(Failure::new(Reason::Internal, "unexpected response type")),
     };
-    Ok(Response { outcome, key, replica_id, session_id })
+    Ok(SessionResponse { outcome, session_key, replica_id, new_session_id })
 }
 
 /// Returns the key of the session in a reply, or all zeros if the reply has no session.
-fn session_key(session: Option<&pb::Session>) -> Key {
+fn session_key_or_zeros(session: Option<&pb::Session>) -> Key {
     Key(session.and_then(|session| session.feed_key[..].try_into().ok()).unwrap_or_default())
 }
 

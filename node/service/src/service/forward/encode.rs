@@ -8,17 +8,17 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
-use crate::coordinator::{Operation, ReadOptions, ReceiptWait, WriteOptions};
+use crate::coordinator::{ReadOptions, ReceiptWait, SessionOperation, WriteOptions};
 
 /// Encodes an operation as the request that a gRPC client would send.
-pub fn encode_request(namespace: &str, session_id: &str, operation: &Operation) -> Call {
+pub fn encode_request(namespace: &str, session_id: &str, operation: &SessionOperation) -> Call {
     let namespace = namespace.to_owned();
     let session_id = session_id.to_owned();
     match operation {
-        Operation::Read(options) => {
+        SessionOperation::Read(options) => {
             Call::Get(pb::GetRequest { namespace, session_id, options: Some(encode_read_options(options)) })
         }
-        Operation::Create(create) => Call::Create(pb::CreateRequest {
+        SessionOperation::Create(create) => Call::Create(pb::CreateRequest {
             namespace,
             adopted_session_id: session_id,
             idle_timeout_ms: create.idle_timeout_ms,
@@ -28,8 +28,8 @@ pub fn encode_request(namespace: &str, session_id: &str, operation: &Operation) 
             clamp_timeouts: create.clamp_timeouts,
             open_ended: create.open_ended,
         }),
-        Operation::Update(request) => {
-            let update = request.update();
+        SessionOperation::Update(request) => {
+            let update = request.requested_update();
             let expected = update.expected.iter().map(|expected| pb::Expectation {
                 name: expected.name.to_string(),
                 value: expected.value.as_ref().map(encode_value),
@@ -37,7 +37,7 @@ pub fn encode_request(namespace: &str, session_id: &str, operation: &Operation) 
             Call::Update(pb::UpdateRequest {
                 namespace,
                 session_id,
-                changes: Some(encode_changes(&update.changes, &request.device)),
+                changes: Some(encode_changes(&update.changes, &request.device_name)),
                 touch: update.touch,
                 return_session: request.return_session,
                 options: Some(encode_write_options(&request.options)),
@@ -46,14 +46,14 @@ pub fn encode_request(namespace: &str, session_id: &str, operation: &Operation) 
                 exact_deadline: update.exact_deadline,
             })
         }
-        Operation::Touch(touch) => Call::Touch(pb::TouchRequest {
+        SessionOperation::Touch(touch) => Call::Touch(pb::TouchRequest {
             namespace,
             session_id,
             options: Some(encode_write_options(&touch.options)),
             idle_timeout_ms: touch.idle_timeout_ms,
             exact_deadline: touch.exact_deadline,
         }),
-        Operation::Rotate(rotate) => Call::Rotate(pb::RotateRequest {
+        SessionOperation::Rotate(rotate) => Call::Rotate(pb::RotateRequest {
             namespace,
             session_id,
             changes: Some(encode_changes(&rotate.changes.changes, &rotate.changes.device)),
@@ -61,20 +61,20 @@ pub fn encode_request(namespace: &str, session_id: &str, operation: &Operation) 
             touch: rotate.touch,
             return_session: rotate.return_session,
             options: Some(encode_write_options(&rotate.options)),
-            end_if_replaced: rotate.revoke_if_replaced,
+            end_if_replaced: rotate.revoke_if_id_replaced,
         }),
-        Operation::Revoke(revoke) => Call::Revoke(pb::RevokeRequest {
+        SessionOperation::Revoke(revoke) => Call::Revoke(pb::RevokeRequest {
             namespace,
             session_id,
             reason: revoke.reason.clone(),
             options: Some(encode_write_options(&revoke.options)),
             wait: Some(encode_receipt_wait(&revoke.wait)),
         }),
-        Operation::Receipt(query) => Call::Receipt(pb::ReceiptRequest {
+        SessionOperation::GetReceipt(query) => Call::Receipt(pb::ReceiptRequest {
             namespace,
             session_id,
             token: query.token.clone(),
-            wait: Some(encode_receipt_wait(&query.wait)),
+            wait: Some(encode_receipt_wait(&query.regions_to_await)),
         }),
     }
 }
@@ -88,7 +88,7 @@ fn encode_read_options(options: &ReadOptions) -> pb::ReadOptions {
         attributes: options.attributes.clone(),
         login_level_min: options.login_level_min,
         login_age_ms_max: options.login_age_ms_max,
-        touch: options.touch,
+        touch: options.touch_session,
     }
 }
 

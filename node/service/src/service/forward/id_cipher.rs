@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use sojourn_base::env::{Rng, SharedRng};
-use sojourn_model::session::secret::SEPARATOR;
+use sojourn_model::session::secret::ROTATED_ID_SEPARATOR;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
@@ -13,17 +13,17 @@ const KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-12 session ids between nodes 
 
 const SALT_BYTES: usize = 24;
 
-/// Encrypts session IDs for nodes that share the cluster key. An encrypted ID starts with [`SEPARATOR`],
+/// Encrypts session IDs for nodes that share the cluster key. An encrypted ID starts with [`ROTATED_ID_SEPARATOR`],
 /// which a plaintext ID never does.
 #[derive(Clone)]
-pub struct IdCipher {
-    secret: [u8; 32],
+pub struct SessionIdCipher {
+    root_key: [u8; 32],
     rng: SharedRng,
 }
 
-impl IdCipher {
+impl SessionIdCipher {
     pub(crate) fn new(key_secret: &[u8; 32], rng: SharedRng) -> Self {
-        Self { secret: blake3::derive_key(KEY_DERIVATION_CONTEXT, key_secret), rng }
+        Self { root_key: blake3::derive_key(KEY_DERIVATION_CONTEXT, key_secret), rng }
     }
 
     /// Encrypts the session IDs in a request, in place.
@@ -58,13 +58,13 @@ impl IdCipher {
             return;
         };
         if key.seal_in_place_append_tag(fixed_nonce(), Aad::empty(), &mut text).is_ok() {
-            *id = format!("{SEPARATOR}{}", URL_SAFE_NO_PAD.encode([&salt[..], &text].concat()));
+            *id = format!("{ROTATED_ID_SEPARATOR}{}", URL_SAFE_NO_PAD.encode([&salt[..], &text].concat()));
         }
     }
 
     fn decrypt_id(&self, id: &mut String) {
         let decrypt = || {
-            let bytes = URL_SAFE_NO_PAD.decode(id.strip_prefix(SEPARATOR)?).ok()?;
+            let bytes = URL_SAFE_NO_PAD.decode(id.strip_prefix(ROTATED_ID_SEPARATOR)?).ok()?;
             let (salt, text) = bytes.split_first_chunk::<SALT_BYTES>()?;
             let mut text = text.to_vec();
             let plain = self
@@ -80,7 +80,7 @@ impl IdCipher {
 
     /// Derives a single-use key from a random salt. Each key encrypts only one ID, so a fixed nonce is safe.
     fn derive_single_use_key(&self, salt: &[u8; SALT_BYTES]) -> Option<LessSafeKey> {
-        let key = blake3::keyed_hash(&self.secret, salt);
+        let key = blake3::keyed_hash(&self.root_key, salt);
         Some(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key.as_bytes()).ok()?))
     }
 }
@@ -120,8 +120,8 @@ mod tests {
 
     const ID: &str = "5vJ2m0cQ3yq8w1Z7xR4nK6tB9aE2hL0pD5sG8uF1iO3";
 
-    fn new_cipher(secret: u8) -> IdCipher {
-        IdCipher::new(&[secret; 32], SharedRng::from_seed(secret.into()))
+    fn new_cipher(secret: u8) -> SessionIdCipher {
+        SessionIdCipher::new(&[secret; 32], SharedRng::from_seed(secret.into()))
     }
 
     fn contains_plaintext_id(message: &impl Message) -> bool {

@@ -13,10 +13,10 @@ use sojourn_model::session::ReplicaId;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use tracing::Instrument;
 
-pub(crate) use id_cipher::IdCipher;
+pub(crate) use id_cipher::SessionIdCipher;
 
-use super::{RequestSource, Response, Service};
-use crate::coordinator::{Deadline, Operation};
+use super::{RequestSource, Service, SessionResponse};
+use crate::coordinator::{Deadline, SessionOperation};
 
 impl Service {
     /// Forwards a request to `replicas` in turn, and returns the first response.
@@ -24,24 +24,24 @@ impl Service {
     /// An idempotent request is hedged: if one replica is slow, the request is sent to the next one as well.
     /// A non-idempotent request cannot be hedged, so it goes to a replica that is known to be responsive, if
     /// there is one.
-    pub(super) async fn forward(
+    pub(super) async fn forward_request(
         &self,
         namespace: &str,
         session_id: &str,
-        operation: &Operation,
+        operation: &SessionOperation,
         mut replicas: Vec<ReplicaId>,
-        origin: RequestSource,
+        source: RequestSource,
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
-        if origin == RequestSource::Peer {
+    ) -> Result<SessionResponse, Failure> {
+        if source == RequestSource::Peer {
             let message =
                 "this replica is catching up, or the request was forwarded using a different layout version";
             return Err(Failure::new(Reason::NoReplica, message));
         }
         let send_to = |replica| {
             let mut request = encode::encode_request(namespace, session_id, operation);
-            let wait = deadline.wait_budget(&*self.coordinator.env.clock);
-            if self.replication.supports_encrypted_ids(replica) {
+            let wait = deadline.remaining_wait_time(&*self.coordinator.env.clock);
+            if self.replication.peer_supports_encrypted_session_ids(replica) {
                 self.id_cipher.encrypt_request(&mut request);
             }
             let pending = self.replication.forward(replica, request, wait);
@@ -50,7 +50,7 @@ impl Service {
         let mut rejection = None;
         // Try replicas with overdue responses last. The sort is stable, so it otherwise keeps the order of
         // preference.
-        replicas.sort_by_cached_key(|replica| self.replication.is_suspect(*replica));
+        replicas.sort_by_cached_key(|replica| self.replication.is_suspected_down(*replica));
         let mut replicas = VecDeque::from(replicas);
         let mut in_flight = FuturesUnordered::new();
         loop {
@@ -68,7 +68,7 @@ impl Service {
                     None => break,
                 },
                 () = tokio::time::sleep(hedge_delay.unwrap_or_default()), if hedge_delay.is_some() => {
-                    next.into_iter().for_each(|replica| self.replication.mark_suspect(replica));
+                    next.into_iter().for_each(|replica| self.replication.mark_suspected_down(replica));
                     continue;
                 }
             };
@@ -82,7 +82,7 @@ impl Service {
                     self.id_cipher.decrypt_reply(&mut reply);
                     return decode::decode_response(reply);
                 }
-                Err(error) if error.is_unsent() || is_idempotent(operation) => {
+                Err(error) if error.is_safe_to_retry() || is_idempotent(operation) => {
                     sojourn_base::debug!(%replica, %error, "cannot forward a request");
                 }
                 // The replica may have applied the write, so sending it to another replica could apply it
@@ -112,9 +112,12 @@ impl Service {
 }
 
 /// Returns whether running an operation on two replicas has the same effect as running it on one.
-fn is_idempotent(operation: &Operation) -> bool {
+fn is_idempotent(operation: &SessionOperation) -> bool {
     match operation {
-        Operation::Read(_) | Operation::Receipt(_) | Operation::Touch(_) | Operation::Revoke(_) => true,
-        Operation::Create(_) | Operation::Update(_) | Operation::Rotate(_) => false,
+        SessionOperation::Read(_)
+        | SessionOperation::GetReceipt(_)
+        | SessionOperation::Touch(_)
+        | SessionOperation::Revoke(_) => true,
+        SessionOperation::Create(_) | SessionOperation::Update(_) | SessionOperation::Rotate(_) => false,
     }
 }

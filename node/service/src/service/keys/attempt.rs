@@ -12,118 +12,118 @@ use sojourn_base::telemetry::Method;
 use sojourn_model::command::{Command, KeyAction, KeyWrite};
 use sojourn_model::directory::period;
 use sojourn_model::session::{Key, SessionView};
-use sojourn_replication::{Consistency, RegionView};
+use sojourn_replication::{Consistency, RegionOwnershipView};
 use tokio::sync::SemaphorePermit;
 
 use super::write::{ApplyOutcome, method_for_write};
-use super::{KeyAccess, KeyContext, KeyLimits, KeyService, KeyStatus, KeyView, UnacknowledgedWrites};
+use super::{KeyAccess, KeyLimits, KeyRequestContext, KeyService, KeyStatus, KeyView, UnacknowledgedWrites};
 use crate::access::Role;
-use crate::coordinator::{Attempt, AttemptError, KeyPolicy};
+use crate::coordinator::{Attempt, AttemptError, RedisKeyPolicy};
 use crate::service::Permit;
 
 /// The reason why a single-key request cannot complete on the fast path. The attempt has changed nothing,
 /// even if it called the command's handler. [`KeyService::execute_transaction`] continues the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wait {
+pub enum SlowPathReason {
     /// This node has no lease (time-limited permission) to read or write the key's partition. The request
     /// must wait for one, or go to the partition's owner.
-    Owner,
+    NoLease,
     /// A transaction holds the key's lock.
-    Lock,
+    KeyLocked,
     /// A record or principal must be loaded from disk, or the log is full.
-    Disk,
+    NeedsDiskIo,
     /// Other replicas must be queried, because they may have newer state for the key.
-    Replicas,
+    NeedsReplicaQuery,
     /// The principal's session list must be updated.
-    SessionList,
+    NeedsSessionListUpdate,
     /// The key's content may be in another record, written in the previous data format or with another secret
     /// for hashing IDs. Also used for writes until the cluster has switched to the current data format.
     LegacyFormat,
     /// The namespace was flushed with a cutoff time that is still in the future, so a key that is written now
     /// would be flushed too.
-    Flush,
+    FlushInProgress,
 }
 
 /// The `Method` labels under which a batch's requests are counted in the metrics. `Get` must come first,
 /// because index 0 is counted as reads and the rest as writes.
-const METRIC_METHODS: [Method; 5] =
+const METRIC_METHOD_LABELS: [Method; 5] =
     [Method::Get, Method::Create, Method::Update, Method::Touch, Method::Revoke];
 
 /// The state that consecutive fast-path requests in one namespace share: the time, the policy and the leases.
 /// It contains a lock guard, so it must not be held across an `await`.
-pub struct Batch<'k> {
+pub struct FastPathBatch<'k> {
     service: &'k KeyService,
-    region: RwLockReadGuard<'k, RegionView>,
-    policy: KeyPolicy,
-    context: KeyContext<'k>,
+    region_view: RwLockReadGuard<'k, RegionOwnershipView>,
+    policy: RedisKeyPolicy,
+    context: KeyRequestContext<'k>,
     started_at: Duration,
     /// The monotonic time after the batch's most recent write.
     last_write_at: Duration,
     /// The in-flight slot, acquired at the first write so that a graceful shutdown waits for this batch.
     in_flight_slot: Option<SemaphorePermit<'k>>,
-    method_counts: [u32; METRIC_METHODS.len()],
+    request_counts_by_method: [u32; METRIC_METHOD_LABELS.len()],
 }
 
 impl KeyService {
     /// Starts a batch of fast-path requests. Returns `None` if this node is not ready, or if the namespace's
     /// policy is not in memory.
-    pub fn begin_batch<'k>(&'k self, namespace: &'k str) -> Option<Batch<'k>> {
+    pub fn begin_batch<'k>(&'k self, namespace: &'k str) -> Option<FastPathBatch<'k>> {
         let started_at = self.monotonic_now();
         let now_ms = self.coordinator.wall_ms_if_ready().ok()?;
-        let policy = self.coordinator.try_key_policy(namespace)?;
-        let region = self.replication.region_view(started_at);
-        let context = KeyContext {
+        let policy = self.coordinator.key_policy_if_in_memory(namespace)?;
+        let region_view = self.replication.region_view(started_at);
+        let context = KeyRequestContext {
             namespace,
             now_ms,
             limits: KeyLimits::from_policy(&policy),
-            may_miss_keys: region.may_miss_keys(),
+            may_have_unreachable_keys: region_view.keys_may_exist_elsewhere(),
         };
-        Some(Batch {
+        Some(FastPathBatch {
             service: self,
-            region,
+            region_view,
             policy,
             context,
             started_at,
             last_write_at: started_at,
             in_flight_slot: None,
-            method_counts: [0; METRIC_METHODS.len()],
+            request_counts_by_method: [0; METRIC_METHOD_LABELS.len()],
         })
     }
 }
 
-impl Batch<'_> {
+impl FastPathBatch<'_> {
     /// Returns the record key for a Redis key name, and prefetches its partition into the CPU cache.
     #[inline]
-    pub fn locate_and_prefetch(&self, name: &[u8]) -> Key {
+    pub fn derive_key_and_prefetch(&self, name: &[u8]) -> Key {
         let key = self.service.record_key(self.context.namespace, name);
-        self.service.coordinator.engine.prefetch_partition(&key);
+        self.service.coordinator.engine.prefetch_partition_lock(&key);
         key
     }
 
     /// Prefetches the records of upcoming requests into the CPU cache. Each item is a key, and whether the
     /// request writes to it.
-    pub fn prefetch(&self, requests: impl Iterator<Item = (Key, bool)>) {
-        self.service.coordinator.engine.prefetch(requests);
+    pub fn prefetch_records(&self, requests: impl Iterator<Item = (Key, bool)>) {
+        self.service.coordinator.engine.prefetch_records(requests);
     }
 
     /// Calls `handler` on a key under the partition's lock, and applies the write that it returns. The caller
     /// must not send the response until the writes in `unacknowledged` have been acknowledged.
-    pub fn attempt(
+    pub fn attempt_request(
         &mut self,
         permit: &Permit<'_>,
         key: Key,
         access: KeyAccess,
         unacknowledged: &mut UnacknowledgedWrites,
-        handler: impl FnOnce(&mut KeyView<'_>, &KeyContext<'_>) -> Option<KeyWrite>,
-    ) -> Attempt<(), Wait> {
+        handler: impl FnOnce(&mut KeyView<'_>, &KeyRequestContext<'_>) -> Option<KeyWrite>,
+    ) -> Attempt<(), SlowPathReason> {
         debug_assert_eq!(permit.namespace(), self.context.namespace);
         permit.require_role(if access.may_write { Role::App } else { Role::Read })?;
         let method = match access.may_write {
             true => self.attempt_write(permit, key, access, unacknowledged, handler)?,
             false => self.attempt_read(key, access, handler)?,
         };
-        self.method_counts[METRIC_METHODS.iter().position(|candidate| *candidate == method).unwrap_or(0)] +=
-            1;
+        self.request_counts_by_method
+            [METRIC_METHOD_LABELS.iter().position(|candidate| *candidate == method).unwrap_or(0)] += 1;
         Ok(())
     }
 
@@ -132,10 +132,13 @@ impl Batch<'_> {
         &self,
         key: Key,
         access: KeyAccess,
-        handler: impl FnOnce(&mut KeyView<'_>, &KeyContext<'_>) -> Option<KeyWrite>,
-    ) -> Attempt<Method, Wait> {
-        if !self.region.may_read(self.service.coordinator.engine.partition(&key), self.started_at) {
-            return Err(AttemptError::Wait(Wait::Owner));
+        handler: impl FnOnce(&mut KeyView<'_>, &KeyRequestContext<'_>) -> Option<KeyWrite>,
+    ) -> Attempt<Method, SlowPathReason> {
+        if !self
+            .region_view
+            .may_read_locally(self.service.coordinator.engine.partition(&key), self.started_at)
+        {
+            return Err(AttemptError::MustWait(SlowPathReason::NoLease));
         }
         self.with_key_view(key, access, |key_view| drop(handler(key_view, &self.context)))?;
         Ok(Method::Get)
@@ -147,34 +150,39 @@ impl Batch<'_> {
         key: Key,
         access: KeyAccess,
         unacknowledged: &mut UnacknowledgedWrites,
-        handler: impl FnOnce(&mut KeyView<'_>, &KeyContext<'_>) -> Option<KeyWrite>,
-    ) -> Attempt<Method, Wait> {
+        handler: impl FnOnce(&mut KeyView<'_>, &KeyRequestContext<'_>) -> Option<KeyWrite>,
+    ) -> Attempt<Method, SlowPathReason> {
         let service = self.service;
-        if !self.region.may_write(service.coordinator.engine.partition(&key), self.last_write_at) {
-            return Err(AttemptError::Wait(Wait::Owner));
+        if !self.region_view.may_write_locally(service.coordinator.engine.partition(&key), self.last_write_at)
+        {
+            return Err(AttemptError::MustWait(SlowPathReason::NoLease));
         }
-        if !service.generations_enabled() {
-            return Err(AttemptError::Wait(Wait::LegacyFormat));
+        if !service.are_generations_enabled() {
+            return Err(AttemptError::MustWait(SlowPathReason::LegacyFormat));
         }
         // A key that is created before the flush's cutoff time would be flushed too.
-        if self.context.now_ms < self.policy.settings().ended_before_ms {
-            return Err(AttemptError::Wait(Wait::Flush));
+        if self.context.now_ms < self.policy.namespace_policy().ended_before_ms {
+            return Err(AttemptError::MustWait(SlowPathReason::FlushInProgress));
         }
         if self.in_flight_slot.is_none() {
-            self.in_flight_slot = Some(service.coordinator.acquire_slot()?);
+            self.in_flight_slot = Some(service.coordinator.acquire_in_flight_slot()?);
         }
         let plan_write = |key_view: &mut KeyView<'_>| {
-            let logged_in = key_view.live.as_ref().filter(|live| !live.principal.is_empty());
+            let logged_in = key_view.live_key.as_ref().filter(|live| !live.principal.is_empty());
             let has_principal = logged_in.is_some();
             let needs_listing_renewal =
-                logged_in.is_some_and(|live| period::needs_relisting(&live.view, self.context.now_ms));
+                logged_in.is_some_and(|live| period::needs_relisting(&live.record_view, self.context.now_ms));
             let write = handler(key_view, &self.context);
             let changes_session_list = write.as_ref().is_some_and(|write| {
-                let ends_login = has_principal && !matches!(write.action, KeyAction::Change);
+                let ends_login = has_principal && !matches!(write.action, KeyAction::Update);
                 write.changes.set_auth.is_some() || ends_login || needs_listing_renewal
             });
             // Updating a session list is a separate write that may wait, so leave it to the slow path.
-            if changes_session_list { Err(AttemptError::Wait(Wait::SessionList)) } else { Ok(write) }
+            if changes_session_list {
+                Err(AttemptError::MustWait(SlowPathReason::NeedsSessionListUpdate))
+            } else {
+                Ok(write)
+            }
         };
         let write = || {
             let Some(write) = self.with_key_view(key, access, plan_write)?? else {
@@ -186,8 +194,12 @@ impl Batch<'_> {
             let applied = service.apply_write(key, &Command::Key(write), &self.policy, unacknowledged);
             let failure = match applied {
                 Ok(ApplyOutcome::Written) => None,
-                Ok(ApplyOutcome::WouldBlock) => return Err(AttemptError::Wait(Wait::Disk)),
-                Ok(ApplyOutcome::Superseded) => return Err(AttemptError::Wait(Wait::Replicas)),
+                Ok(ApplyOutcome::WouldBlock) => {
+                    return Err(AttemptError::MustWait(SlowPathReason::NeedsDiskIo));
+                }
+                Ok(ApplyOutcome::Superseded) => {
+                    return Err(AttemptError::MustWait(SlowPathReason::NeedsReplicaQuery));
+                }
                 Err(failure) => Some(failure),
             };
             permit.caller().finish_audit(entry, failure.as_ref().map(|failure| failure.reason().as_str()));
@@ -195,9 +207,12 @@ impl Batch<'_> {
         };
         // The read and the write both run under the lock table's mutex, so no other Redis write can come
         // between them.
-        let method = service.locks.run_if_unlocked(key, write).ok_or(AttemptError::Wait(Wait::Lock))??;
+        let method = service
+            .key_locks
+            .run_if_unlocked(key, write)
+            .ok_or(AttemptError::MustWait(SlowPathReason::KeyLocked))??;
         self.last_write_at = service.monotonic_now();
-        unacknowledged.check_ownership(&self.region, self.last_write_at);
+        unacknowledged.detect_lost_ownership(&self.region_view, self.last_write_at);
         Ok(method)
     }
 
@@ -209,53 +224,67 @@ impl Batch<'_> {
         key: Key,
         access: KeyAccess,
         handler: impl FnOnce(&mut KeyView<'_>) -> T,
-    ) -> Attempt<T, Wait> {
+    ) -> Attempt<T, SlowPathReason> {
         let coordinator = &self.service.coordinator;
-        if access.needs_lookup && self.policy.read_consistency() != Consistency::LocalOne {
-            return Err(AttemptError::Wait(Wait::Replicas));
+        if access.needs_cross_region_lookup && self.policy.read_consistency() != Consistency::LocalOne {
+            return Err(AttemptError::MustWait(SlowPathReason::NeedsReplicaQuery));
         }
         let open = |record: Option<&Bytes>| {
             let mut key_view = match record {
-                None if access.needs_lookup && self.region.has_other_regions() => {
-                    return Err(AttemptError::Wait(Wait::Replicas));
+                None if access.needs_cross_region_lookup && self.region_view.has_other_regions() => {
+                    return Err(AttemptError::MustWait(SlowPathReason::NeedsReplicaQuery));
                 }
-                None if !self.service.id_secrets.alternates.is_empty() => {
-                    return Err(AttemptError::Wait(Wait::LegacyFormat));
+                None if !self.service.id_secrets.alternate_secrets.is_empty() => {
+                    return Err(AttemptError::MustWait(SlowPathReason::LegacyFormat));
                 }
-                None => KeyView::unknown(),
+                None => KeyView::without_record(),
                 Some(record) => {
                     let mut view = SessionView::open(record, &coordinator.decode_limits)?;
                     let checked =
                         coordinator.try_key_status(key, &mut view, &self.policy, self.context.now_ms);
-                    let (status, principal) = checked.map_err(|error| error.map_wait(|_| Wait::Disk))?;
+                    let (status, principal) =
+                        checked.map_err(|error| error.map_wait(|_| SlowPathReason::NeedsDiskIo))?;
                     KeyView::new(record, view, status, principal)
                 }
             };
             match key_view.status {
-                KeyStatus::Partial => Err(AttemptError::Wait(Wait::Replicas)),
-                _ if key_view.may_have_newer_legacy_record() => Err(AttemptError::Wait(Wait::LegacyFormat)),
+                KeyStatus::PartiallyReplicated => {
+                    Err(AttemptError::MustWait(SlowPathReason::NeedsReplicaQuery))
+                }
+                _ if key_view.may_have_newer_legacy_record() => {
+                    Err(AttemptError::MustWait(SlowPathReason::LegacyFormat))
+                }
                 _ => Ok(handler(&mut key_view)),
             }
         };
-        coordinator.engine.try_inspect(key, open).unwrap_or(Err(AttemptError::Wait(Wait::Disk)))
+        coordinator
+            .engine
+            .try_inspect_record(key, open)
+            .unwrap_or(Err(AttemptError::MustWait(SlowPathReason::NeedsDiskIo)))
     }
 }
 
-impl Drop for Batch<'_> {
+impl Drop for FastPathBatch<'_> {
     /// Records the batch's metrics. Each request is counted with the batch's mean latency.
     fn drop(&mut self) {
-        let total: u32 = self.method_counts.iter().sum();
+        let total: u32 = self.request_counts_by_method.iter().sum();
         if total == 0 {
             return;
         }
         let counters = &self.service.coordinator.counters;
         let mean = self.service.monotonic_now().saturating_sub(self.started_at) / total;
-        for (method, count) in
-            METRIC_METHODS.into_iter().zip(self.method_counts).filter(|(_, count)| *count > 0)
+        for (method, count) in METRIC_METHOD_LABELS
+            .into_iter()
+            .zip(self.request_counts_by_method)
+            .filter(|(_, count)| *count > 0)
         {
-            counters.durations().add_many(method, true, mean, count);
+            counters.latencies().add_many(method, true, mean, count);
         }
-        counters.add_reads(self.method_counts[0].into());
-        counters.add_writes((total - self.method_counts[0]).into());
+        counters.add_reads(self.request_counts_by_method[0].into());
+        counters.add_writes((total - self.request_counts_by_method[0]).into());
     }
 }
+
+#[deprecated(note = "renamed to `FastPathBatch`")]
+#[doc(hidden)]
+pub type Batch<'k> = FastPathBatch<'k>;

@@ -13,37 +13,39 @@ use sojourn_model::session::Key;
 use super::KeyService;
 use crate::coordinator::Deadline;
 
-const MARKER_NAMESPACE: &str = "sojourn";
-const SWITCH_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const FORMAT_MARKER_NAMESPACE: &str = "sojourn";
+const FORMAT_UPGRADE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) fn marker_key(key_secret: &[u8; 32]) -> Key {
+pub(super) fn data_format_marker_key(key_secret: &[u8; 32]) -> Key {
     Key::global(key_secret, "feature", &["generations"])
 }
 
 impl KeyService {
-    pub(super) fn generations_enabled(&self) -> bool {
-        self.generations_enabled.load(Ordering::Relaxed)
+    pub(super) fn are_generations_enabled(&self) -> bool {
+        self.are_generations_enabled.load(Ordering::Relaxed)
     }
 
     /// Returns whether the cluster has switched to data format 6, which adds generations to Redis keys. Until
     /// it has, each call checks for the record that marks the switch.
     pub(super) async fn refresh_generations_enabled(&self) -> bool {
-        if !self.generations_enabled()
-            && matches!(self.coordinator.engine.read(self.format_marker_key).await, Ok(Some(_)))
+        if !self.are_generations_enabled()
+            && matches!(self.coordinator.engine.read(self.data_format_marker_key).await, Ok(Some(_)))
         {
-            self.replication.require_generations();
-            self.generations_enabled.store(true, Ordering::Relaxed);
+            self.replication.require_key_generation_support();
+            self.are_generations_enabled.store(true, Ordering::Relaxed);
         }
-        self.generations_enabled()
+        self.are_generations_enabled()
     }
 
     /// Switches the cluster to data format 6 if every member supports it. Returns whether the cluster now
     /// uses that format, in which Redis keys have generations.
     pub(super) async fn try_enable_generations(&self, deadline: Deadline) -> Result<bool, Failure> {
-        if self.refresh_generations_enabled().await || !self.replication.all_support_generations() {
-            return Ok(self.generations_enabled());
+        if self.refresh_generations_enabled().await || !self.replication.all_peers_support_key_generations() {
+            return Ok(self.are_generations_enabled());
         }
-        self.coordinator.put_marker(self.format_marker_key, MARKER_NAMESPACE, deadline).await?;
+        self.coordinator
+            .create_marker_record(self.data_format_marker_key, FORMAT_MARKER_NAMESPACE, deadline)
+            .await?;
         Ok(self.refresh_generations_enabled().await)
     }
 
@@ -54,19 +56,19 @@ impl KeyService {
     /// override its deletes.
     pub async fn upgrade_data_format(&self) {
         let enable = |deadline| self.try_enable_generations(deadline);
-        while !matches!(self.coordinator.run_admitted(None, enable).await, Ok(true)) {
-            tokio::time::sleep(SWITCH_RETRY_INTERVAL).await;
+        while !matches!(self.coordinator.run_with_in_flight_slot(None, enable).await, Ok(true)) {
+            tokio::time::sleep(FORMAT_UPGRADE_RETRY_INTERVAL).await;
         }
     }
 
     /// Prepares to import a Redis key record in data format 6, by switching the cluster to that format if
     /// necessary. Returns the size limits for the record. Fails if some member does not support the format.
-    pub async fn prepare_import(
+    pub async fn prepare_key_import(
         &self,
         deadline: Deadline,
     ) -> Result<std::sync::Arc<sojourn_model::session::SessionLimits>, Failure> {
         if self.try_enable_generations(deadline).await? {
-            return Ok(self.record_limits.clone());
+            return Ok(self.engine_record_limits.clone());
         }
         let message =
             "these Redis keys require data format 6; upgrade all nodes and make sure that they are running";

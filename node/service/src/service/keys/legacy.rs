@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{KeyAction, KeyWrite, TtlChange};
-use sojourn_model::session::retention::OPEN_ENDED_MS;
+use sojourn_model::session::retention::OPEN_ENDED_TIMEOUT_MS;
 use sojourn_model::session::{Generation, Key, ReplicaId, SessionView};
 use sojourn_model::step::REDIS_DELETE_REASON;
 use sojourn_proto::session::v1 as pb;
@@ -19,9 +19,9 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 
 use super::owner::{OwnerOperation, OwnerRequest, OwnerResponse};
 use super::record::record_version;
-use super::transaction::KeySlot;
+use super::transaction::TransactionKeyState;
 use super::{KeyService, KeyStatus, name, wire};
-use crate::coordinator::{Deadline, KeyPolicy};
+use crate::coordinator::{Deadline, RedisKeyPolicy};
 
 /// The maximum number of times that data format 5 allowed one key to be reused. Each reuse was stored as a
 /// separate, numbered record, called a legacy generation.
@@ -29,28 +29,28 @@ const LEGACY_GENERATIONS_MAX: u32 = 1 << 20;
 
 /// The result of searching for a key's current record among its legacy generations, the numbered records that
 /// data format 5 created for each reuse of the key.
-pub(super) struct LegacyResolution {
+pub(super) struct LegacySearchResult {
     pub(super) legacy_generation: u32,
     /// The hash of the found record at the time of the search. `last_ended_status` and
     /// `absolute_deadline_ms_max` are valid only while the record still has this hash.
-    pub(super) version: u64,
+    pub(super) record_version: u64,
     /// If the key is not live in any of its numbered records from data format 5, its status in the most
     /// recent one.
-    pub(super) last_status: Option<KeyStatus>,
+    pub(super) last_ended_status: Option<KeyStatus>,
     /// The latest absolute deadline that a new record in data format 5 may have, in milliseconds since the
     /// Unix epoch. The record must not outlive the tombstones of the key's earlier records, because the
     /// search needs them to find it.
-    pub(super) deadline_ms_max: Option<u64>,
+    pub(super) absolute_deadline_ms_max: Option<u64>,
 }
 
 /// One of the numbered records that data format 5 created for each reuse of a key.
 struct LegacyRecord {
-    key: Key,
-    record: Bytes,
+    record_key: Key,
+    encoded_record: Bytes,
     status: KeyStatus,
     /// When the record will be garbage-collected, in milliseconds since the Unix epoch. Set only for a record
     /// in data format 5 that is no longer live.
-    tombstone_until_ms: Option<u64>,
+    retained_until_ms: Option<u64>,
 }
 
 impl KeyService {
@@ -60,21 +60,21 @@ impl KeyService {
     pub(super) async fn resolve_legacy_record(
         &self,
         namespace: &Arc<str>,
-        slot: &mut KeySlot,
-        policy: &KeyPolicy,
+        slot: &mut TransactionKeyState,
+        policy: &RedisKeyPolicy,
         can_reuse_base: bool,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let find = |number| self.read_legacy_record(namespace, &slot.name, number, policy, deadline);
-        let resolution = |number, found: &LegacyRecord| LegacyResolution {
+        let find = |number| self.read_legacy_record(namespace, &slot.key_name, number, policy, deadline);
+        let resolution = |number, found: &LegacyRecord| LegacySearchResult {
             legacy_generation: number,
-            version: record_version(&found.record),
-            last_status: None,
-            deadline_ms_max: None,
+            record_version: record_version(&found.encoded_record),
+            last_ended_status: None,
+            absolute_deadline_ms_max: None,
         };
         let base = find(0).await?;
-        let Some(base_until_ms) = base.tombstone_until_ms else {
-            (slot.key, slot.resolution) = (base.key, Some(resolution(0, &base)));
+        let Some(base_until_ms) = base.retained_until_ms else {
+            (slot.record_key, slot.legacy_search_result) = (base.record_key, Some(resolution(0, &base)));
             return Ok(());
         };
         // Legacy generations end in order. Double the number until one has not ended, and then use a binary
@@ -90,33 +90,37 @@ impl KeyService {
                     .map_or((2 * highest_ended).max(1), |(number, _)| highest_ended.midpoint(*number)),
             };
             let found = find(probe).await?;
-            match found.tombstone_until_ms {
+            match found.retained_until_ms {
                 Some(_) if probe >= LEGACY_GENERATIONS_MAX && upper_bound.is_none() => {
-                    break (probe, LegacyRecord { status: KeyStatus::Unknown, ..found });
+                    break (probe, LegacyRecord { status: KeyStatus::NoRecord, ..found });
                 }
                 Some(until_ms) => (highest_ended, last) = (probe, (found.status, until_ms)),
                 None => upper_bound = Some((probe, found)),
             }
         };
-        let last_status = Some(last.0);
-        (slot.key, slot.resolution) = match found.status {
-            KeyStatus::Unknown if can_reuse_base => {
-                (base.key, Some(LegacyResolution { last_status, ..resolution(0, &base) }))
+        let last_ended_status = Some(last.0);
+        (slot.record_key, slot.legacy_search_result) = match found.status {
+            KeyStatus::NoRecord if can_reuse_base => {
+                (base.record_key, Some(LegacySearchResult { last_ended_status, ..resolution(0, &base) }))
             }
-            KeyStatus::Unknown if found.tombstone_until_ms.is_some() => {
+            KeyStatus::NoRecord if found.retained_until_ms.is_some() => {
                 return Err(Failure::new(
                     Reason::LimitExceeded,
                     "this key cannot be reused until all nodes are upgraded",
                 ));
             }
-            KeyStatus::Unknown => {
-                let deadline_ms_max = Some(base_until_ms.min(last.1));
+            KeyStatus::NoRecord => {
+                let absolute_deadline_ms_max = Some(base_until_ms.min(last.1));
                 (
-                    found.key,
-                    Some(LegacyResolution { last_status, deadline_ms_max, ..resolution(number, &found) }),
+                    found.record_key,
+                    Some(LegacySearchResult {
+                        last_ended_status,
+                        absolute_deadline_ms_max,
+                        ..resolution(number, &found)
+                    }),
                 )
             }
-            _ => (found.key, Some(resolution(number, &found))),
+            _ => (found.record_key, Some(resolution(number, &found))),
         };
         Ok(())
     }
@@ -128,26 +132,32 @@ impl KeyService {
         namespace: &Arc<str>,
         name: &[u8],
         legacy_generation: u32,
-        policy: &KeyPolicy,
+        policy: &RedisKeyPolicy,
         deadline: Deadline,
     ) -> Result<LegacyRecord, Failure> {
         let id = name::legacy_generation_id(name, legacy_generation);
         for secret in self.id_secrets.iter() {
-            let key = Key::derive(secret, namespace, &id);
-            let record = self.read_record(namespace, key, false, deadline).await?;
-            if record.is_empty() {
+            let record_key = Key::derive(secret, namespace, &id);
+            let encoded_record = self.read_record(namespace, record_key, false, deadline).await?;
+            if encoded_record.is_empty() {
                 continue;
             }
             let now_ms = self.coordinator.engine.trusted_wall_ms()?;
-            let status = self.coordinator.load_key_status(key, &record, policy, now_ms).await?;
-            let view = SessionView::open(&record, &self.coordinator.decode_limits)?;
+            let status =
+                self.coordinator.load_key_status(record_key, &encoded_record, policy, now_ms).await?;
+            let view = SessionView::open(&encoded_record, &self.coordinator.decode_limits)?;
             let has_ended =
                 view.generation() == Generation::NONE && !matches!(status, KeyStatus::Live { .. });
-            let tombstone_until_ms = has_ended.then(|| view.without_content().retained_until_ms());
-            return Ok(LegacyRecord { key, record, status, tombstone_until_ms });
+            let retained_until_ms = has_ended.then(|| view.without_content().retained_until_ms());
+            return Ok(LegacyRecord { record_key, encoded_record, status, retained_until_ms });
         }
-        let key = Key::derive(&self.id_secrets.current, namespace, &id);
-        Ok(LegacyRecord { key, record: Bytes::new(), status: KeyStatus::Unknown, tombstone_until_ms: None })
+        let record_key = Key::derive(&self.id_secrets.current_secret, namespace, &id);
+        Ok(LegacyRecord {
+            record_key,
+            encoded_record: Bytes::new(),
+            status: KeyStatus::NoRecord,
+            retained_until_ms: None,
+        })
     }
 
     /// Runs a key operation on a node of the previous release. Such a node has no key locks, so the only
@@ -160,18 +170,20 @@ impl KeyService {
         deadline: Deadline,
     ) -> Result<OwnerResponse, Failure> {
         match request.operation {
-            OwnerOperation::Read { needs_lookup, .. } => {
-                let Some(key) = request.keys.first() else { return Err(wire::malformed_message_error()) };
+            OwnerOperation::Read { needs_cross_region_lookup, .. } => {
+                let Some(key) = request.record_keys.first() else {
+                    return Err(wire::malformed_message_error());
+                };
                 let Some(mut record) = self.replication.fetch_record(replica, *key).await else {
                     return Ok(OwnerResponse::NotOwner);
                 };
                 // A legacy node does not query other regions for a fetch. Do the lookup here instead, if this
                 // node is a replica.
                 if record.is_empty()
-                    && needs_lookup
+                    && needs_cross_region_lookup
                     && self.coordinator.router.serves_partition(self.coordinator.engine.partition(key))
                 {
-                    let policy = self.coordinator.key_policy(&request.namespace).await?;
+                    let policy = self.coordinator.load_key_policy(&request.namespace).await?;
                     self.coordinator.look_up_key(*key, &policy, true, deadline).await?;
                     record = self.coordinator.load_key_record(*key, deadline).await?;
                 }
@@ -185,8 +197,8 @@ impl KeyService {
             OwnerOperation::Commit(commit) => {
                 for (applied_count, (index, write)) in commit.writes.into_iter().enumerate() {
                     let Some(id) = ids.get(index) else { return Ok(OwnerResponse::Conflict) };
-                    let is_unknown = commit.versions.get(index) == Some(&record_version(&[]));
-                    for session_request in legacy_requests(&request.namespace, id, write, is_unknown) {
+                    let is_unknown = commit.expected_versions.get(index) == Some(&record_version(&[]));
+                    for session_request in build_legacy_requests(&request.namespace, id, write, is_unknown) {
                         // A rejection is safe to retry only while none of the earlier keys has been written.
                         match self.forward_to_legacy_node(replica, session_request, deadline).await? {
                             OwnerResponse::Done => {}
@@ -207,14 +219,14 @@ impl KeyService {
         deadline: Deadline,
     ) -> Result<OwnerResponse, Failure> {
         let is_revocation = matches!(request, Call::Revoke(_));
-        if self.replication.supports_encrypted_ids(replica) {
+        if self.replication.peer_supports_encrypted_session_ids(replica) {
             self.id_cipher.encrypt_request(&mut request);
         }
-        let timeout = deadline.wait_budget(&*self.coordinator.env.clock);
+        let timeout = deadline.remaining_wait_time(&*self.coordinator.env.clock);
         let failure = match self.replication.forward(replica, request, timeout).await {
             Ok(Reply::Error(error)) => Failure::from(error),
             Ok(_) => return Ok(OwnerResponse::Done),
-            Err(error) if error.is_unsent() => return Ok(OwnerResponse::NotOwner),
+            Err(error) if error.is_safe_to_retry() => return Ok(OwnerResponse::NotOwner),
             Err(error) => {
                 return Err(Failure::new(
                     Reason::TimedOut,
@@ -236,7 +248,7 @@ impl KeyService {
 
 /// Translates a write to a Redis key into session requests for a node of the previous release. That node
 /// clamps the timeouts to the range that it supports.
-fn legacy_requests(namespace: &str, id: &str, write: KeyWrite, is_unknown: bool) -> Vec<Call> {
+fn build_legacy_requests(namespace: &str, id: &str, write: KeyWrite, has_no_record: bool) -> Vec<Call> {
     let create = |idle_timeout_ms: u64, absolute_timeout_ms, changes| {
         Call::Create(pb::CreateRequest {
             namespace: namespace.to_owned(),
@@ -245,21 +257,21 @@ fn legacy_requests(namespace: &str, id: &str, write: KeyWrite, is_unknown: bool)
             absolute_timeout_ms,
             changes: Some(changes),
             clamp_timeouts: true,
-            open_ended: absolute_timeout_ms == OPEN_ENDED_MS,
+            open_ended: absolute_timeout_ms == OPEN_ENDED_TIMEOUT_MS,
             ..pb::CreateRequest::default()
         })
     };
-    let idle_timeout_ms = match write.ttl {
+    let idle_timeout_ms = match write.ttl_change {
         TtlChange::Set(ttl_ms) => Some(ttl_ms.max(1)),
-        TtlChange::Pin => Some(OPEN_ENDED_MS),
-        TtlChange::Keep | TtlChange::Unpin => None,
+        TtlChange::Persist => Some(OPEN_ENDED_TIMEOUT_MS),
+        TtlChange::Keep | TtlChange::RestoreInitial => None,
     };
     let changes = wire::encode_changes(write.changes);
     match write.action {
-        KeyAction::Begin(birth) => {
+        KeyAction::StartGeneration(birth) => {
             vec![create(idle_timeout_ms.unwrap_or(birth.idle_timeout_ms), birth.absolute_timeout_ms, changes)]
         }
-        KeyAction::Change => vec![Call::Update(pb::UpdateRequest {
+        KeyAction::Update => vec![Call::Update(pb::UpdateRequest {
             namespace: namespace.to_owned(),
             session_id: id.to_owned(),
             changes: Some(changes),
@@ -276,8 +288,8 @@ fn legacy_requests(namespace: &str, id: &str, write: KeyWrite, is_unknown: bool)
             });
             // The previous release can revoke only an existing session, so create one first if the key is
             // unknown.
-            is_unknown
-                .then(|| create(OPEN_ENDED_MS, OPEN_ENDED_MS, changes))
+            has_no_record
+                .then(|| create(OPEN_ENDED_TIMEOUT_MS, OPEN_ENDED_TIMEOUT_MS, changes))
                 .into_iter()
                 .chain([revoke])
                 .collect()

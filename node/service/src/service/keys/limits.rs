@@ -3,13 +3,13 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_model::session::SessionLimits;
-use sojourn_model::session::retention::{OPEN_ENDED_MS, RETENTION_MS};
+use sojourn_model::session::retention::{OPEN_ENDED_TIMEOUT_MS, RECORD_RETENTION_MS};
 
-use crate::coordinator::KeyPolicy;
+use crate::coordinator::RedisKeyPolicy;
 
-const KEY_BYTES_MAX: usize = 1 << 20;
-const FIELDS_MAX: usize = 4_096;
-const MEMBERS_MAX: usize = 16_384;
+const KEY_CONTENT_BYTES_MAX: usize = 1 << 20;
+const HASH_FIELDS_MAX: usize = 4_096;
+const SET_MEMBERS_MAX: usize = 16_384;
 
 /// The size and TTL limits for one namespace's Redis keys. The default size limits are higher than those for
 /// sessions. A limit from the `[session]` configuration applies only if the operator has lowered it or the
@@ -19,9 +19,9 @@ pub struct KeyLimits {
     /// The maximum size of a string or of one hash field's value, in bytes.
     pub value_bytes_max: usize,
     /// The maximum total size of a hash's fields and values, or of a set's members, in bytes.
-    pub key_bytes_max: usize,
-    pub fields_max: usize,
-    pub members_max: usize,
+    pub content_bytes_max: usize,
+    pub hash_fields_max: usize,
+    pub set_members_max: usize,
     /// The maximum TTL, in milliseconds. If set, it also applies to keys that would otherwise have no TTL.
     pub ttl_ms_max: Option<u64>,
     /// The maximum lifetime of a key, in milliseconds. It starts again when the key is deleted and created
@@ -32,50 +32,55 @@ pub struct KeyLimits {
 impl Default for KeyLimits {
     fn default() -> Self {
         Self {
-            value_bytes_max: KEY_BYTES_MAX,
-            key_bytes_max: KEY_BYTES_MAX,
-            fields_max: FIELDS_MAX,
-            members_max: MEMBERS_MAX,
+            value_bytes_max: KEY_CONTENT_BYTES_MAX,
+            content_bytes_max: KEY_CONTENT_BYTES_MAX,
+            hash_fields_max: HASH_FIELDS_MAX,
+            set_members_max: SET_MEMBERS_MAX,
             ttl_ms_max: None,
-            absolute_timeout_ms: OPEN_ENDED_MS,
+            absolute_timeout_ms: OPEN_ENDED_TIMEOUT_MS,
         }
     }
 }
 
 impl KeyLimits {
-    pub(super) fn from_policy(policy: &KeyPolicy) -> Self {
+    pub(super) fn from_policy(policy: &RedisKeyPolicy) -> Self {
         let defaults = SessionLimits::default();
-        let limits = policy.limits();
-        let settings = policy.settings();
+        let limits = policy.session_limits();
+        let settings = policy.namespace_policy();
         let size_limit = |limit: usize, defaults: usize, setting: Option<u64>, key_default: usize| {
             if limit < defaults || setting.is_some() { limit } else { limit.max(key_default) }
         };
         let time_limit = |limit_ms: u64, setting: Option<u64>| {
-            (limit_ms < RETENTION_MS || setting.is_some()).then_some(limit_ms)
+            (limit_ms < RECORD_RETENTION_MS || setting.is_some()).then_some(limit_ms)
         };
         Self {
             value_bytes_max: size_limit(
                 limits.value_bytes_max,
                 defaults.value_bytes_max,
                 settings.value_bytes_max,
-                KEY_BYTES_MAX,
+                KEY_CONTENT_BYTES_MAX,
             ),
-            key_bytes_max: size_limit(
+            content_bytes_max: size_limit(
                 limits.session_bytes_max,
                 defaults.session_bytes_max,
                 settings.session_bytes_max,
-                KEY_BYTES_MAX,
+                KEY_CONTENT_BYTES_MAX,
             ),
-            fields_max: size_limit(
+            hash_fields_max: size_limit(
                 limits.attributes_max,
                 defaults.attributes_max,
                 settings.attributes_max,
-                FIELDS_MAX,
+                HASH_FIELDS_MAX,
             ),
-            members_max: size_limit(limits.set_members_max, defaults.set_members_max, None, MEMBERS_MAX),
+            set_members_max: size_limit(
+                limits.set_members_max,
+                defaults.set_members_max,
+                None,
+                SET_MEMBERS_MAX,
+            ),
             ttl_ms_max: time_limit(limits.idle_timeout_ms_max, settings.idle_timeout_ms),
             absolute_timeout_ms: time_limit(limits.absolute_timeout_ms_max, settings.absolute_timeout_ms)
-                .unwrap_or(OPEN_ENDED_MS),
+                .unwrap_or(OPEN_ENDED_TIMEOUT_MS),
         }
     }
 }
@@ -84,7 +89,7 @@ impl KeyLimits {
 /// [`KeyLimits`], so these are looser: they leave space for metadata and for the markers of removed fields,
 /// but keep the record decodable.
 pub(super) fn engine_record_limits() -> SessionLimits {
-    let bytes_max = KEY_BYTES_MAX * 7 / 4;
+    let bytes_max = KEY_CONTENT_BYTES_MAX * 7 / 4;
     SessionLimits {
         attributes_max: 24_576,
         set_members_max: 24_576,

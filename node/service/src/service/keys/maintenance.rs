@@ -11,20 +11,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::command::{Changes, KeyAction, KeyWrite, TtlChange};
-use sojourn_model::session::retention::RETENTION_MS;
+use sojourn_model::session::retention::RECORD_RETENTION_MS;
 use sojourn_model::session::{Key, Liveness, Partition, SessionView};
-use sojourn_replication::Owner;
+use sojourn_replication::PartitionOwner;
 
 use super::owner::{CommitRequest, OwnerOperation, OwnerRequest};
 use super::record::record_version;
 use super::{KeyService, KeyStatus};
 
-const TICK_INTERVAL: Duration = Duration::from_secs(60);
+const MAINTENANCE_LOOP_INTERVAL: Duration = Duration::from_secs(60);
 /// The iteration of the once-a-minute maintenance loop in which long-lived keys are first revalidated. It
 /// comes soon after startup, so that the daily revalidation runs even on nodes that restart every day.
-const FIRST_PASS_TICK: u64 = 10;
-const TICKS_PER_PASS: u64 = 24 * 60;
-const RECORDS_PER_PAGE: usize = 128;
+const FIRST_REVALIDATION_ITERATION: u64 = 10;
+const ITERATIONS_PER_REVALIDATION: u64 = 24 * 60;
+const RECORDS_PER_SCAN_PAGE: usize = 128;
 /// The transaction ID for maintenance writes. A client's random transaction ID collides with it with a
 /// probability of 1 in 2^64.
 const MAINTENANCE_TRANSACTION_ID: u64 = u64::MAX;
@@ -40,8 +40,8 @@ impl KeyService {
     pub(crate) async fn revalidate_owned_keys(&self) -> Result<(), Failure> {
         for partition in (0..Partition::global(self.coordinator.partition_count).0).map(Partition) {
             let mut after = None;
-            while self.partition_owner(partition, 0) == Owner::ThisNode {
-                let page = self.coordinator.engine.scan(partition, after, RECORDS_PER_PAGE).await?;
+            while self.partition_owner(partition, 0) == PartitionOwner::ThisNode {
+                let page = self.coordinator.engine.scan(partition, after, RECORDS_PER_SCAN_PAGE).await?;
                 for (key, record) in &page {
                     self.revalidate_key(*key, record).await?;
                 }
@@ -59,42 +59,54 @@ impl KeyService {
         let coordinator = &self.coordinator;
         let now_ms = coordinator.engine.trusted_wall_ms()?;
         let view = SessionView::open(record, &coordinator.decode_limits)?;
-        let is_long_lived = view.expires_at_ms().saturating_sub(view.last_seen_ms()) > RETENTION_MS;
+        let is_long_lived = view.expires_at_ms().saturating_sub(view.last_seen_ms()) > RECORD_RETENTION_MS;
         if !is_long_lived || view.liveness(now_ms) != Liveness::Live {
             return Ok(());
         }
         let namespace: Arc<str> = view.namespace().into();
-        let policy = coordinator.key_policy(&namespace).await?;
-        let (action, ttl) = match coordinator.load_key_status(key, record, &policy, now_ms).await? {
-            KeyStatus::LoggedOut => {
-                (KeyAction::Delete { namespace: namespace.clone(), raises_epoch: false }, TtlChange::Keep)
-            }
-            KeyStatus::Expired => (KeyAction::Change, TtlChange::Set(0)),
+        let policy = coordinator.load_key_policy(&namespace).await?;
+        let (action, ttl_change) = match coordinator.load_key_status(key, record, &policy, now_ms).await? {
+            KeyStatus::LoggedOut => (
+                KeyAction::Delete { namespace: namespace.clone(), assigns_generation: false },
+                TtlChange::Keep,
+            ),
+            KeyStatus::Expired => (KeyAction::Update, TtlChange::Set(0)),
             _ => {
                 let principal = view.clone().login()?.map(|auth| auth.principal).unwrap_or_default();
-                return coordinator.renew_key_listing(key, &view, &principal, self.default_deadline()).await;
+                return coordinator
+                    .renew_key_list_entry(key, &view, &principal, self.default_deadline())
+                    .await;
             }
         };
-        let write =
-            KeyWrite { action, generation: view.generation(), now_ms, changes: Changes::default(), ttl };
+        let write = KeyWrite {
+            action,
+            observed_generation: view.generation(),
+            now_ms,
+            changes: Changes::default(),
+            ttl_change,
+        };
         let commit = CommitRequest {
             transaction_id: MAINTENANCE_TRANSACTION_ID,
-            versions: vec![record_version(record)],
+            expected_versions: vec![record_version(record)],
             writes: vec![(0, write)],
-            is_decided: false,
+            is_commit_decided: false,
         };
-        let request = OwnerRequest { namespace, keys: vec![key], operation: OwnerOperation::Commit(commit) };
+        let request =
+            OwnerRequest { namespace, record_keys: vec![key], operation: OwnerOperation::Commit(commit) };
         // A conflict is ignored: the key has new content, which the next pass checks.
-        coordinator.run_admitted(None, |deadline| self.serve_as_owner(request, deadline)).await.map(drop)
+        coordinator
+            .run_with_in_flight_slot(None, |deadline| self.serve_as_owner(request, deadline))
+            .await
+            .map(drop)
     }
 }
 
 async fn run_maintenance_loop(service: Weak<KeyService>) {
-    for tick in 0.. {
+    for iteration in 0.. {
         let Some(keys) = service.upgrade() else { return };
-        keys.locks.remove_expired();
+        keys.key_locks.remove_expired();
         if keys.refresh_generations_enabled().await
-            && tick % TICKS_PER_PASS == FIRST_PASS_TICK
+            && iteration % ITERATIONS_PER_REVALIDATION == FIRST_REVALIDATION_ITERATION
             && let Err(failure) = keys.revalidate_owned_keys().await
         {
             sojourn_base::warn!(
@@ -104,6 +116,6 @@ async fn run_maintenance_loop(service: Weak<KeyService>) {
         }
         // Do not keep the service alive during the sleep.
         drop(keys);
-        tokio::time::sleep(TICK_INTERVAL).await;
+        tokio::time::sleep(MAINTENANCE_LOOP_INTERVAL).await;
     }
 }

@@ -38,24 +38,30 @@ use sojourn_model::session::{Key, SessionLimits};
 use sojourn_replication::Replication;
 use tokio::sync::Semaphore;
 
-pub use attempt::{Batch, Wait};
+pub use attempt::{FastPathBatch, SlowPathReason};
 pub(crate) use limits::KeyLimits;
 pub use record::{
-    KEY_NAME_ATTRIBUTE, KeyContext, KeyView, LiveKey, MEMBER_ORDER_ATTRIBUTE, SET_FIELD, VALUE_ATTRIBUTE,
+    JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, KeyRequestContext, KeyView, LiveKey, REDIS_SET_NAME,
+    STRING_VALUE_ATTRIBUTE,
 };
 pub(crate) use scan::ScanResult;
 pub use statistics::KeyCount;
 pub use transaction::HandlerOutcome;
 pub use write::UnacknowledgedWrites;
 
-use self::locks::LockTable;
-use super::target::IdSecrets;
-use super::{IdCipher, Permit};
-use crate::access::{Access, Caller, Role};
+use self::locks::KeyLockTable;
+use super::target::IdHashSecrets;
+use super::{Permit, SessionIdCipher};
+use crate::access::{AccessControl, Caller, Role};
 use crate::coordinator::{Coordinator, Deadline, ReceiptWait, WriteOptions};
 
 pub use crate::coordinator::{AttemptError, KeyStatus};
 pub use sojourn_storage::engine::PREFETCH_BATCH_SIZE;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::attempt::Batch;
 
 /// Describes how a Redis request accesses its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +70,7 @@ pub struct KeyAccess {
     /// each region.
     pub may_write: bool,
     /// Whether a key that is unknown in this region is looked up in the other regions. Set for read commands.
-    pub needs_lookup: bool,
+    pub needs_cross_region_lookup: bool,
     /// Whether to lock the keys up front instead of running optimistically. Set for requests that are
     /// expensive or should not be repeated after a conflict.
     pub needs_locks: bool,
@@ -74,11 +80,11 @@ pub struct KeyAccess {
 pub(super) struct KeyServiceParts {
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) replication: Arc<Replication>,
-    pub(super) access: Arc<Access>,
+    pub(super) access_control: Arc<AccessControl>,
     /// The secret from which [`Key::global`] derives the keys of records in the global partition.
-    pub(super) key_secret: [u8; 32],
-    pub(super) id_secrets: IdSecrets,
-    pub(super) id_cipher: IdCipher,
+    pub(super) record_key_secret: [u8; 32],
+    pub(super) id_secrets: IdHashSecrets,
+    pub(super) id_cipher: SessionIdCipher,
 }
 
 /// Serves Redis requests from this node's clients. Also runs the key operations that other nodes send for the
@@ -86,15 +92,15 @@ pub(super) struct KeyServiceParts {
 pub struct KeyService {
     coordinator: Arc<Coordinator>,
     replication: Arc<Replication>,
-    access: Arc<Access>,
-    id_secrets: IdSecrets,
-    id_cipher: IdCipher,
-    locks: LockTable,
+    access_control: Arc<AccessControl>,
+    id_secrets: IdHashSecrets,
+    id_cipher: SessionIdCipher,
+    key_locks: KeyLockTable,
     /// The key of the record whose existence shows that the cluster has switched to data format 6, which adds
     /// generations to Redis keys.
-    format_marker_key: Key,
-    generations_enabled: AtomicBool,
-    record_limits: Arc<SessionLimits>,
+    data_format_marker_key: Key,
+    are_generations_enabled: AtomicBool,
+    engine_record_limits: Arc<SessionLimits>,
     /// The memory budget that large transactions share for their records. One permit is one byte.
     record_memory_budget: Semaphore,
 }
@@ -103,29 +109,29 @@ impl KeyService {
     pub(super) fn new(parts: KeyServiceParts) -> Arc<Self> {
         let keys = Arc::new(Self {
             id_cipher: parts.id_cipher,
-            locks: LockTable::new(parts.coordinator.env.clock.clone()),
+            key_locks: KeyLockTable::new(parts.coordinator.env.clock.clone()),
             coordinator: parts.coordinator,
             replication: parts.replication,
-            access: parts.access,
+            access_control: parts.access_control,
             id_secrets: parts.id_secrets,
-            format_marker_key: format::marker_key(&parts.key_secret),
-            generations_enabled: AtomicBool::new(false),
-            record_limits: Arc::new(limits::engine_record_limits()),
-            record_memory_budget: Semaphore::new(transaction::RECORD_BYTES_MAX),
+            data_format_marker_key: format::data_format_marker_key(&parts.record_key_secret),
+            are_generations_enabled: AtomicBool::new(false),
+            engine_record_limits: Arc::new(limits::engine_record_limits()),
+            record_memory_budget: Semaphore::new(transaction::LOADED_RECORD_BYTES_MAX),
         });
-        keys.replication.set_key_handler(&keys);
+        keys.replication.set_redis_key_request_handler(&keys);
         keys.spawn_maintenance();
         keys
     }
 
     /// Returns the node's access control.
-    pub fn access(&self) -> &Arc<Access> {
-        &self.access
+    pub fn access_control(&self) -> &Arc<AccessControl> {
+        &self.access_control
     }
 
     /// Returns an unrestricted `Caller` that represents this process, for work that no client requested.
     pub fn internal_caller(&self) -> Caller {
-        self.access.caller(None)
+        self.access_control.caller(None)
     }
 
     /// Returns the node's request counters.
@@ -146,24 +152,24 @@ impl KeyService {
     /// Returns the key of the record that stores the Redis key `name`, derived with the current secret for
     /// hashing session IDs.
     pub fn record_key(&self, namespace: &str, name: &[u8]) -> Key {
-        let secret = &self.id_secrets.current;
+        let secret = &self.id_secrets.current_secret;
         // Most key names are their own session ID. Avoid `base_session_id` for these, because its UTF-8
         // validation slows down `GET`.
         match name::is_usable_as_session_id(name) {
             true => Key::derive_from_bytes(secret, namespace, name),
-            false => Key::derive(secret, namespace, &name::first_id(name)),
+            false => Key::derive(secret, namespace, &name::base_session_id(name)),
         }
     }
 
     /// Removes all keys of the permit's namespace in all regions, by performing a namespace logout.
-    pub async fn flush(&self, permit: &Permit<'_>) -> Result<(), Failure> {
+    pub async fn flush_namespace(&self, permit: &Permit<'_>) -> Result<(), Failure> {
         permit.require_role(Role::Admin)?;
         let entry = permit.caller().begin_audit("EndNamespace", permit.namespace())?;
         let revoke = |deadline| {
             let options = WriteOptions::default();
             self.coordinator.revoke_namespace(permit.namespace(), options, ReceiptWait::default(), deadline)
         };
-        let result = self.coordinator.run_admitted(None, revoke).await;
+        let result = self.coordinator.run_with_in_flight_slot(None, revoke).await;
         permit.caller().finish_audit(entry, result.as_ref().err().map(|failure| failure.reason().as_str()));
         match result {
             // The flush was applied and continues to replicate. Redis clients have no concept of partial

@@ -6,41 +6,45 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use sojourn_model::session::secret::has_only_id_characters;
+use sojourn_model::session::secret::has_only_session_id_characters;
 
 /// The prefix of session IDs that are hashes of a key name.
 const HASHED_ID_PREFIX: &str = "redis-key:";
 /// The lengths, in bytes, that the gRPC API allows for a session ID that the client supplies.
-const ADOPTED_ID_LENGTHS: std::ops::RangeInclusive<usize> = 22..=256;
+const CLIENT_SUPPLIED_ID_LENGTHS: std::ops::RangeInclusive<usize> = 22..=256;
 
 /// Returns whether a Redis key name can serve unchanged as a session ID, which lets gRPC clients and the CLI
 /// find the key by that name. Such a name is always ASCII.
 #[inline]
 pub(super) fn is_usable_as_session_id(name: &[u8]) -> bool {
     // A name with the hash prefix is hashed too, so that it cannot collide with another key's hashed ID.
-    ADOPTED_ID_LENGTHS.contains(&name.len())
-        && has_only_id_characters(name)
+    CLIENT_SUPPLIED_ID_LENGTHS.contains(&name.len())
+        && has_only_session_id_characters(name)
         && !name.starts_with(HASHED_ID_PREFIX.as_bytes())
 }
 
 /// Returns the session ID under which a Redis key is stored: the key name if it is a valid session ID, and
 /// otherwise a hash of the name.
-pub(super) fn first_id(name: &[u8]) -> Cow<'_, str> {
-    if is_usable_as_session_id(name) { String::from_utf8_lossy(name) } else { hashed_id(&[name]).into() }
+pub(super) fn base_session_id(name: &[u8]) -> Cow<'_, str> {
+    if is_usable_as_session_id(name) {
+        String::from_utf8_lossy(name)
+    } else {
+        hash_to_session_id(&[name]).into()
+    }
 }
 
 /// Returns the session ID under which data format 5 stored reuse number `legacy_generation` of a key. That
 /// format created a separate session for each reuse, numbered from 0.
 pub(super) fn legacy_generation_id(name: &[u8], legacy_generation: u32) -> Cow<'_, str> {
-    let first = first_id(name);
+    let first = base_session_id(name);
     if legacy_generation == 0 {
         first
     } else {
-        hashed_id(&[first.as_bytes(), &legacy_generation.to_be_bytes()]).into()
+        hash_to_session_id(&[first.as_bytes(), &legacy_generation.to_be_bytes()]).into()
     }
 }
 
-fn hashed_id(parts: &[&[u8]]) -> String {
+fn hash_to_session_id(parts: &[&[u8]]) -> String {
     let mut hasher = blake3::Hasher::new();
     for part in parts {
         hasher.update(&(part.len() as u64).to_be_bytes()).update(part);
@@ -58,17 +62,15 @@ mod tests {
     #[test]
     fn keys_and_legacy_generations_have_distinct_valid_ids() {
         let long = b"sess:0123456789abcdefghijklmnopqrstuv";
-        assert_eq!(first_id(long).as_bytes(), long);
-        let imitation = first_id(b"a").into_owned();
+        assert_eq!(base_session_id(long).as_bytes(), long);
+        let imitation = base_session_id(b"a").into_owned();
         let names: [&[u8]; 6] = [long, b"a", b"", b"\xff~", &[b'x'; 300], imitation.as_bytes()];
         let ids: std::collections::BTreeSet<String> = names
             .iter()
             .flat_map(|name| (0..3).map(|generation| legacy_generation_id(name, generation).into_owned()))
             .collect();
         assert_eq!(ids.len(), 18);
-        assert!(
-            ids.iter()
-                .all(|id| ADOPTED_ID_LENGTHS.contains(&id.len()) && has_only_id_characters(id.as_bytes()))
-        );
+        assert!(ids.iter().all(|id| CLIENT_SUPPLIED_ID_LENGTHS.contains(&id.len())
+            && has_only_session_id_characters(id.as_bytes())));
     }
 }

@@ -6,16 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_base::telemetry::DiscardRule;
+use sojourn_base::telemetry::WriteDiscardReason;
 use sojourn_model::command::{Command, KeyAction, KeyWrite};
 use sojourn_model::session::{AuthBlock, Key, Partition, SessionView};
-use sojourn_replication::{MESSAGE_TARGET_BYTES, Owner};
+use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 
-use super::locks::LockGuard;
+use super::locks::KeyLockGuard;
 use super::record::record_version;
 use super::write::ApplyOutcome;
 use super::{KeyService, ScanResult, UnacknowledgedWrites};
-use crate::coordinator::{Deadline, KeyPolicy};
+use crate::coordinator::{Deadline, RedisKeyPolicy};
 
 /// A request to a partition's owner, the replica that commits the partition's Redis writes in its region. All
 /// keys in the request have the same owner.
@@ -23,7 +23,7 @@ use crate::coordinator::{Deadline, KeyPolicy};
 pub(super) struct OwnerRequest {
     pub(super) namespace: Arc<str>,
     /// The keys in ascending order, which is the order in which they are locked.
-    pub(super) keys: Vec<Key>,
+    pub(super) record_keys: Vec<Key>,
     pub operation: OwnerOperation,
 }
 
@@ -32,7 +32,7 @@ pub(super) enum OwnerOperation {
     /// Reads the keys' records, and locks the keys unless `transaction_id` is 0.
     Read {
         transaction_id: u64,
-        needs_lookup: bool,
+        needs_cross_region_lookup: bool,
     },
     Commit(CommitRequest),
     /// Releases the locks of a transaction.
@@ -44,7 +44,7 @@ pub(super) enum OwnerOperation {
     Scan {
         partition: Partition,
         records_max: usize,
-        include_names: bool,
+        include_key_names: bool,
     },
 }
 
@@ -54,12 +54,12 @@ pub(super) enum OwnerOperation {
 pub(super) struct CommitRequest {
     pub(super) transaction_id: u64,
     /// For each key, the version of the record that the transaction read.
-    pub(super) versions: Vec<u64>,
+    pub(super) expected_versions: Vec<u64>,
     /// The writes, each with the index of its key in the request.
     pub(super) writes: Vec<(usize, KeyWrite)>,
     /// Whether the transaction is committed in several requests, some of which may already have been applied.
     /// Such a transaction can no longer be restarted after a conflict.
-    pub(super) is_decided: bool,
+    pub(super) is_commit_decided: bool,
 }
 
 #[derive(Debug)]
@@ -82,23 +82,26 @@ impl KeyService {
         request: OwnerRequest,
         deadline: Deadline,
     ) -> Result<OwnerResponse, Failure> {
-        let OwnerRequest { namespace, keys, operation } = request;
+        let OwnerRequest { namespace, record_keys, operation } = request;
         match operation {
-            OwnerOperation::Read { transaction_id, needs_lookup } => {
-                self.serve_read(&namespace, &keys, transaction_id, needs_lookup, deadline).await
+            OwnerOperation::Read { transaction_id, needs_cross_region_lookup } => {
+                self.serve_read(&namespace, &record_keys, transaction_id, needs_cross_region_lookup, deadline)
+                    .await
             }
-            OwnerOperation::Commit(commit) => self.serve_commit(&namespace, &keys, commit, deadline).await,
+            OwnerOperation::Commit(commit) => {
+                self.serve_commit(&namespace, &record_keys, commit, deadline).await
+            }
             OwnerOperation::Abort { transaction_id } => {
-                self.locks.release(&keys, transaction_id);
+                self.key_locks.release(&record_keys, transaction_id);
                 Ok(OwnerResponse::Done)
             }
-            OwnerOperation::Scan { partition, records_max, include_names } => {
+            OwnerOperation::Scan { partition, records_max, include_key_names } => {
                 if !self.wait_for_leases(&[partition], false).await {
                     return Ok(OwnerResponse::NotOwner);
                 }
-                let after = keys.first().copied();
+                let after = record_keys.first().copied();
                 Ok(OwnerResponse::ScanPage(
-                    self.scan_local_partition(&namespace, partition, after, records_max, include_names)
+                    self.scan_local_partition(&namespace, partition, after, records_max, include_key_names)
                         .await?,
                 ))
             }
@@ -116,21 +119,20 @@ impl KeyService {
     async fn wait_for_leases(&self, partitions: &[Partition], for_write: bool) -> bool {
         loop {
             // Subscribe before checking, so that a change between the check and the wait is not missed.
-            let changed = self.replication.region_changed();
+            let changed = self.replication.region_view_changed();
             {
                 let now = self.monotonic_now();
                 let region = self.replication.region_view(now);
                 let is_allowed = |partition: &Partition| match for_write {
-                    true => region.may_write(*partition, now),
-                    false => region.may_read(*partition, now),
+                    true => region.may_write_locally(*partition, now),
+                    false => region.may_read_locally(*partition, now),
                 };
                 if partitions.iter().all(is_allowed) {
                     return true;
                 }
-                if partitions
-                    .iter()
-                    .any(|partition| !is_allowed(partition) && region.owner(*partition) != Owner::ThisNode)
-                {
+                if partitions.iter().any(|partition| {
+                    !is_allowed(partition) && region.owner(*partition) != PartitionOwner::ThisNode
+                }) {
                     return false;
                 }
             }
@@ -149,10 +151,13 @@ impl KeyService {
     ) -> Result<OwnerResponse, Failure> {
         let partitions = self.partitions_for_keys(keys);
         let takes_locks = transaction_id != 0;
-        let lock_guard =
-            LockGuard { locks: &self.locks, keys: if takes_locks { keys } else { &[] }, transaction_id };
+        let lock_guard = KeyLockGuard {
+            lock_table: &self.key_locks,
+            keys: if takes_locks { keys } else { &[] },
+            transaction_id,
+        };
         if needs_lookup {
-            let policy = self.coordinator.key_policy(namespace).await?;
+            let policy = self.coordinator.load_key_policy(namespace).await?;
             let look_up_if_unknown = self.replication.region_view(self.monotonic_now()).has_other_regions();
             try_join_all(
                 keys.iter()
@@ -161,7 +166,7 @@ impl KeyService {
             .await?;
         }
         for key in lock_guard.keys {
-            self.locks.acquire(*key, transaction_id).await;
+            self.key_locks.acquire(*key, transaction_id).await;
         }
         if !self.wait_for_leases(&partitions, takes_locks).await {
             return Ok(OwnerResponse::NotOwner);
@@ -171,7 +176,7 @@ impl KeyService {
         for key in keys {
             // Keep the response within the message size limit. The sender requests the remaining keys
             // separately.
-            if bytes >= MESSAGE_TARGET_BYTES {
+            if bytes >= GRPC_MESSAGE_TARGET_BYTES {
                 break;
             }
             let record = self.coordinator.load_key_record(*key, deadline).await?;
@@ -190,13 +195,13 @@ impl KeyService {
         commit: CommitRequest,
         deadline: Deadline,
     ) -> Result<OwnerResponse, Failure> {
-        let CommitRequest { transaction_id, versions, writes, is_decided } = commit;
-        let lock_guard = LockGuard { locks: &self.locks, keys, transaction_id };
-        let policy = self.coordinator.key_policy(namespace).await?;
+        let CommitRequest { transaction_id, expected_versions, writes, is_commit_decided } = commit;
+        let lock_guard = KeyLockGuard { lock_table: &self.key_locks, keys, transaction_id };
+        let policy = self.coordinator.load_key_policy(namespace).await?;
         // Wait for the cutoff time of a recent flush, because a key that is created before it would be
         // flushed too.
         let flush_wait_ms =
-            policy.settings().ended_before_ms.saturating_sub(self.coordinator.env.clock.wall_ms());
+            policy.namespace_policy().ended_before_ms.saturating_sub(self.coordinator.env.clock.wall_ms());
         if flush_wait_ms > 0 && !writes.is_empty() {
             tokio::time::sleep(Duration::from_millis(flush_wait_ms)).await;
         }
@@ -204,15 +209,15 @@ impl KeyService {
             return Ok(OwnerResponse::NotOwner);
         }
         let mut records = Vec::with_capacity(keys.len());
-        for (key, expected) in keys.iter().zip(versions) {
-            let Ok(was_held) = self.locks.try_acquire(*key, transaction_id) else {
+        for (key, expected) in keys.iter().zip(expected_versions) {
+            let Ok(was_held) = self.key_locks.try_acquire(*key, transaction_id) else {
                 return Ok(OwnerResponse::Conflict);
             };
             let record =
                 self.coordinator.engine.read(*key).await?.map(|record| record.state).unwrap_or_default();
             // A decided transaction that still holds its lock skips the version check. Only a replicated
             // entry can have changed the record, and that counts as a concurrent write.
-            if !(is_decided && was_held)
+            if !(is_commit_decided && was_held)
                 && record_version(&record) != expected
                 && !sojourn_model::injected_bug!(CommitSkipsVersionCheck)
             {
@@ -225,13 +230,16 @@ impl KeyService {
         for (index, mut write) in writes {
             let (key, record) =
                 keys.get(index).zip(records.get(index)).ok_or_else(super::wire::malformed_message_error)?;
-            let ended_login = self.update_listing(namespace, *key, record, &mut write, deadline).await?;
+            let ended_login =
+                self.update_session_list_before_write(namespace, *key, record, &mut write, deadline).await?;
             ended_logins.extend(ended_login.map(|auth| (*key, auth)));
             commands.push((*key, Command::Key(write)));
         }
         drop(records);
         let mut unacknowledged = UnacknowledgedWrites::default();
-        if let Some(rejected) = self.apply_all(&commands, &policy, is_decided, &mut unacknowledged).await? {
+        if let Some(rejected) =
+            self.apply_commands(&commands, &policy, is_commit_decided, &mut unacknowledged).await?
+        {
             return Ok(rejected);
         }
         // The reply may also depend on keys that were only read, so wait for their earlier writes too.
@@ -239,7 +247,7 @@ impl KeyService {
             keys.iter().for_each(|key| self.track_earlier_writes(*key, &mut unacknowledged));
         }
         for (key, auth) in ended_logins {
-            self.coordinator.log_out_key(namespace, key, &auth, deadline).await;
+            self.coordinator.remove_key_from_session_list(namespace, key, &auth, deadline).await;
         }
         // The writes are applied, so other transactions need not wait for the acknowledgments.
         drop(lock_guard);
@@ -250,7 +258,7 @@ impl KeyService {
     /// Adds or renews the key's entry in its principal's session list. This must precede `write`, so that a
     /// crash cannot leave a valid session unlisted. Returns the key's previous login if `write` ends that
     /// login.
-    async fn update_listing(
+    async fn update_session_list_before_write(
         &self,
         namespace: &str,
         key: Key,
@@ -264,7 +272,7 @@ impl KeyService {
             .transpose()?;
         let previous_login = view.clone().map(SessionView::login).transpose()?.flatten();
         let deadline_ms = match (&write.action, &view) {
-            (KeyAction::Begin(birth), _) => write.now_ms.saturating_add(birth.absolute_timeout_ms),
+            (KeyAction::StartGeneration(birth), _) => write.now_ms.saturating_add(birth.absolute_timeout_ms),
             (_, view) => view.as_ref().map_or(0, SessionView::absolute_deadline_ms),
         };
         match (&mut write.changes.set_auth, &write.action, &view, previous_login) {
@@ -275,17 +283,21 @@ impl KeyService {
                 match (same_login, &write.action) {
                     // Compaction continues the same login. Keep it unchanged, so that global logouts that it
                     // has not seen still revoke it.
-                    (Some(same_login), KeyAction::Begin(birth))
-                        if birth.succession == sojourn_model::command::GenerationCause::Compaction =>
+                    (Some(same_login), KeyAction::StartGeneration(birth))
+                        if birth.cause == sojourn_model::command::GenerationCause::Compaction =>
                     {
                         auth.clone_from(same_login);
                     }
-                    _ => coordinator.log_in_key(namespace, key, deadline_ms, auth, deadline).await?,
+                    _ => {
+                        coordinator
+                            .add_key_to_session_list(namespace, key, deadline_ms, auth, deadline)
+                            .await?
+                    }
                 }
                 Ok(previous_login.filter(|previous_login| previous_login.principal != auth.principal))
             }
-            (None, KeyAction::Change, Some(view), Some(previous_login)) => {
-                coordinator.renew_key_listing(key, view, &previous_login.principal, deadline).await?;
+            (None, KeyAction::Update, Some(view), Some(previous_login)) => {
+                coordinator.renew_key_list_entry(key, view, &previous_login.principal, deadline).await?;
                 Ok(None)
             }
             (None, _, _, previous_login) => Ok(previous_login),
@@ -294,17 +306,17 @@ impl KeyService {
 
     /// Applies the commands in order. Returns `None` on success. Returns `NotOwner` or `Conflict` if nothing
     /// was applied and the sender should retry.
-    async fn apply_all(
+    async fn apply_commands(
         &self,
         commands: &[(Key, Command)],
-        policy: &KeyPolicy,
+        policy: &RedisKeyPolicy,
         is_decided: bool,
         unacknowledged: &mut UnacknowledgedWrites,
     ) -> Result<Option<OwnerResponse>, Failure> {
         let engine = &self.coordinator.engine;
         let mut applied_count = 0;
         while let Some((next_key, command)) = commands.get(applied_count) {
-            engine.prepare_write(*next_key, command).await?;
+            engine.prepare_redis_write(*next_key, command).await?;
             if !self.wait_for_leases(&[engine.partition(next_key)], true).await {
                 return if applied_count == 0 {
                     Ok(Some(OwnerResponse::NotOwner))
@@ -316,8 +328,9 @@ impl KeyService {
             let region = self.replication.region_view(now);
             // Apply as many commands as possible without awaiting. The outer loop waits for a record, log
             // space or a lease when needed.
-            while let Some((key, command)) =
-                commands.get(applied_count).filter(|(key, _)| region.may_write(engine.partition(key), now))
+            while let Some((key, command)) = commands
+                .get(applied_count)
+                .filter(|(key, _)| region.may_write_locally(engine.partition(key), now))
             {
                 match self.apply_write(*key, command, policy, unacknowledged)? {
                     ApplyOutcome::Written => {}
@@ -325,13 +338,15 @@ impl KeyService {
                     ApplyOutcome::Superseded if applied_count == 0 && !is_decided => {
                         return Ok(Some(OwnerResponse::Conflict));
                     }
-                    ApplyOutcome::Superseded => {
-                        self.coordinator.counters.redis().add_discarded(DiscardRule::Superseded)
-                    }
+                    ApplyOutcome::Superseded => self
+                        .coordinator
+                        .counters
+                        .redis()
+                        .record_discarded_write(WriteDiscardReason::DeletedDuringCommit),
                 }
                 applied_count += 1;
                 now = self.monotonic_now();
-                unacknowledged.check_ownership(&region, now);
+                unacknowledged.detect_lost_ownership(&region, now);
             }
         }
         Ok(None)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::{Partition, ReplicaId};
-use sojourn_replication::Owner;
+use sojourn_replication::PartitionOwner;
 use sojourn_replication::core::NEIGHBOR_TIMEOUT;
 
 use super::KeyService;
@@ -19,9 +19,9 @@ const RETRY_DELAY_MAX: Duration = Duration::from_millis(20);
 impl KeyService {
     /// Returns the replica that commits the partition's Redis writes in this region. If all of the region's
     /// replicas are down, returns a replica in another region, cycling through them as `attempt` increases.
-    pub(super) fn partition_owner(&self, partition: Partition, attempt: usize) -> Owner {
+    pub(super) fn partition_owner(&self, partition: Partition, attempt: usize) -> PartitionOwner {
         let owner = self.replication.region_view(self.monotonic_now()).owner(partition);
-        if owner != Owner::Unowned {
+        if owner != PartitionOwner::Unowned {
             return owner;
         }
         let router = &self.coordinator.router;
@@ -34,7 +34,7 @@ impl KeyService {
         if replicas.is_empty() || replicas.iter().any(is_local) {
             return owner;
         }
-        Owner::Peer(replicas[attempt % replicas.len()])
+        PartitionOwner::Peer(replicas[attempt % replicas.len()])
     }
 
     /// Runs a read or scan that takes no locks. Runs it on this replica if the replica holds a read lease,
@@ -50,10 +50,10 @@ impl KeyService {
         let mut attempt = 0;
         loop {
             let now = self.monotonic_now();
-            let can_read_locally = self.replication.region_view(now).may_read(partition, now);
+            let can_read_locally = self.replication.region_view(now).may_read_locally(partition, now);
             let node = match self.partition_owner(partition, attempt) {
-                owner @ Owner::Peer(_) if prefers_owner && attempt == 0 => owner,
-                _ if can_read_locally => Owner::ThisNode,
+                owner @ PartitionOwner::Peer(_) if prefers_owner && attempt == 0 => owner,
+                _ if can_read_locally => PartitionOwner::ThisNode,
                 owner => owner,
             };
             match self.send_to_owner(node, request.clone(), &[], deadline).await? {
@@ -68,26 +68,26 @@ impl KeyService {
     /// needed only for a commit on a node of the previous release.
     pub(super) async fn send_to_owner(
         &self,
-        node: Owner,
+        node: PartitionOwner,
         request: OwnerRequest,
         ids: &[String],
         deadline: Deadline,
     ) -> Result<OwnerResponse, Failure> {
         let replica = match node {
-            Owner::ThisNode => return self.serve_as_owner(request, deadline).await,
-            Owner::Unowned => return Ok(OwnerResponse::NotOwner),
-            Owner::LegacyPeer(replica) => {
+            PartitionOwner::ThisNode => return self.serve_as_owner(request, deadline).await,
+            PartitionOwner::Unowned => return Ok(OwnerResponse::NotOwner),
+            PartitionOwner::LegacyPeer(replica) => {
                 return Box::pin(self.send_to_legacy_node(replica, request, ids, deadline)).await;
             }
-            Owner::Peer(replica) => replica,
+            PartitionOwner::Peer(replica) => replica,
         };
         let has_writes =
             matches!(&request.operation, OwnerOperation::Commit(commit) if !commit.writes.is_empty());
-        let expected = wire::ResponseKind::for_operation(&request.operation);
-        let timeout = deadline.wait_budget(&*self.coordinator.env.clock);
-        let was_claimant = self.replication.region_view(self.monotonic_now()).is_claimant(replica);
+        let expected = wire::OwnerResponseKind::for_operation(&request.operation);
+        let timeout = deadline.remaining_wait_time(&*self.coordinator.env.clock);
+        let was_claimant = self.replication.region_view(self.monotonic_now()).claims_ownership(replica);
         let sent =
-            self.replication.send_key_request(replica, wire::encode_request(request, timeout), timeout);
+            self.replication.send_redis_key_request(replica, wire::encode_request(request, timeout), timeout);
         let failed_over = async {
             self.wait_for_failover(replica).await;
             // A node that gives up ownership gracefully still responds to the writes that it accepted, so
@@ -98,7 +98,7 @@ impl KeyService {
             biased;
             sent = sent => match sent {
                 Ok(response) => return wire::decode_response(response, expected),
-                Err(error) if error.is_unsent() => return Ok(OwnerResponse::NotOwner),
+                Err(error) if error.is_safe_to_retry() => return Ok(OwnerResponse::NotOwner),
                 Err(error) => error.to_string(),
             },
             () = failed_over, if was_claimant => format!("replica {replica} has stopped responding"),
@@ -113,8 +113,8 @@ impl KeyService {
     /// Waits until `replica` no longer claims to own partitions in this region.
     async fn wait_for_failover(&self, replica: ReplicaId) {
         loop {
-            let changed = self.replication.region_changed();
-            if !self.replication.region_view(self.monotonic_now()).is_claimant(replica) {
+            let changed = self.replication.region_view_changed();
+            if !self.replication.region_view(self.monotonic_now()).claims_ownership(replica) {
                 return;
             }
             changed.await;
@@ -126,17 +126,17 @@ impl KeyService {
     /// # Errors
     /// The deadline is too close, or the region has no owner and this node's engine has failed.
     pub(super) async fn wait_before_retry(&self, deadline: Deadline) -> Result<(), Failure> {
-        if !self.replication.region_view(self.monotonic_now()).has_owners() {
-            self.coordinator.engine.health()?;
+        if !self.replication.region_view(self.monotonic_now()).has_partition_owners() {
+            self.coordinator.engine.check_writable()?;
         }
-        if deadline.wait_budget(&*self.coordinator.env.clock).is_zero() {
+        if deadline.remaining_wait_time(&*self.coordinator.env.clock).is_zero() {
             return Err(Failure::new(
                 Reason::NoReplica,
                 "no replica of the key is ready; nothing was changed",
             ));
         }
         // Retry whether the region has changed or the delay has elapsed.
-        let _ = tokio::time::timeout(RETRY_DELAY_MAX, self.replication.region_changed()).await;
+        let _ = tokio::time::timeout(RETRY_DELAY_MAX, self.replication.region_view_changed()).await;
         Ok(())
     }
 }

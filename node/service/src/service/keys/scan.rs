@@ -7,7 +7,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use sojourn_base::status::Failure;
 use sojourn_model::session::view::ContentEntry;
 use sojourn_model::session::{Key, Partition, SessionView};
-use sojourn_replication::MESSAGE_TARGET_BYTES;
+use sojourn_replication::GRPC_MESSAGE_TARGET_BYTES;
 
 use super::owner::{OwnerOperation, OwnerRequest, OwnerResponse};
 use super::{KEY_NAME_ATTRIBUTE, KeyService, KeyStatus, LiveKey, wire};
@@ -15,49 +15,52 @@ use crate::access::Role;
 use crate::service::Permit;
 
 /// The maximum number of records that one scan operation examines.
-const SCAN_RECORDS_MAX: usize = 1_024;
+const RECORDS_PER_SCAN_MAX: usize = 1_024;
 /// The number of records read from the engine at a time, which bounds a scan's memory use.
-const RECORDS_PER_PAGE: usize = 128;
+const RECORDS_PER_SCAN_PAGE: usize = 128;
 /// The maximum number of partitions whose keys are counted concurrently.
-const CONCURRENT_PARTITIONS_MAX: usize = 16;
+const CONCURRENT_PARTITION_SCANS_MAX: usize = 16;
 
 /// The names and counts of a namespace's live keys in a range of records.
 #[derive(Clone, Debug, Default)]
 pub struct ScanResult {
     /// The stored key names, if the scan requested them.
-    pub names: Vec<Bytes>,
+    pub key_names: Vec<Bytes>,
     /// The number of keys by the logout rule that applied when they were created, indexed by the rule's tag.
     /// Index 0 counts the keys that have no recorded rule.
-    pub keys_by_tag: [u64; 4],
+    pub key_counts_by_logout_rule: [u64; 4],
     /// The number of keys that have no stored name.
-    pub unnamed_keys: u64,
+    pub unnamed_key_count: u64,
     /// The number of keys that have a TTL.
-    pub(crate) expiring_keys: u64,
+    pub(crate) expiring_key_count: u64,
     /// The number of records examined, including those of other namespaces.
-    pub(super) records_examined: u64,
+    pub(super) examined_record_count: u64,
     /// The record key after which to resume the scan, or `None` if the scan is complete.
-    pub cursor: Option<Key>,
+    pub next_cursor: Option<Key>,
 }
 
 impl ScanResult {
     pub fn key_count(&self) -> u64 {
-        self.keys_by_tag.iter().sum()
+        self.key_counts_by_logout_rule.iter().sum()
     }
 
-    pub(super) fn extend(&mut self, next: Self) {
-        self.names.extend(next.names);
-        self.keys_by_tag.iter_mut().zip(next.keys_by_tag).for_each(|(sum, keys)| *sum += keys);
-        self.unnamed_keys += next.unnamed_keys;
-        self.expiring_keys += next.expiring_keys;
-        self.records_examined += next.records_examined;
-        self.cursor = next.cursor;
+    pub(super) fn merge_page(&mut self, next: Self) {
+        self.key_names.extend(next.key_names);
+        self.key_counts_by_logout_rule
+            .iter_mut()
+            .zip(next.key_counts_by_logout_rule)
+            .for_each(|(sum, keys)| *sum += keys);
+        self.unnamed_key_count += next.unnamed_key_count;
+        self.expiring_key_count += next.expiring_key_count;
+        self.examined_record_count += next.examined_record_count;
+        self.next_cursor = next.next_cursor;
     }
 }
 
 impl KeyService {
     /// Returns the names of the keys that follow the cursor `after`. Examines about `records` records, or
     /// fewer at the end of the scan.
-    pub async fn scan(
+    pub async fn scan_keys(
         &self,
         permit: &Permit<'_>,
         after: Option<Key>,
@@ -72,8 +75,8 @@ impl KeyService {
         let first_partition = after.map_or(0, |key| key.partition(partition_count).0);
         let mut scanned = ScanResult::default();
         for partition in (first_partition..Partition::global(partition_count).0).map(Partition) {
-            let remaining = records.saturating_sub(scanned.records_examined as usize).max(1);
-            scanned.extend(
+            let remaining = records.saturating_sub(scanned.examined_record_count as usize).max(1);
+            scanned.merge_page(
                 self.scan_partition(
                     &namespace,
                     partition,
@@ -83,7 +86,7 @@ impl KeyService {
                 )
                 .await?,
             );
-            if scanned.cursor.is_some() {
+            if scanned.next_cursor.is_some() {
                 break;
             }
         }
@@ -95,30 +98,31 @@ impl KeyService {
         permit.require_role(Role::Read)?;
         self.check_ready()?;
         let namespace: &Arc<str> = &permit.namespace().into();
-        let count_one = |partition| self.count_partition(namespace, Partition(partition));
+        let count_one = |partition| self.count_keys_in_partition(namespace, Partition(partition));
         let partitions = stream::iter(0..Partition::global(self.coordinator.partition_count).0);
         let add = |mut sum: ScanResult, scanned| async move {
-            sum.extend(scanned);
+            sum.merge_page(scanned);
             Ok(sum)
         };
         partitions
             .map(count_one)
-            .buffer_unordered(CONCURRENT_PARTITIONS_MAX)
+            .buffer_unordered(CONCURRENT_PARTITION_SCANS_MAX)
             .try_fold(ScanResult::default(), add)
             .await
     }
 
-    pub(super) async fn count_partition(
+    pub(super) async fn count_keys_in_partition(
         &self,
         namespace: &Arc<str>,
         partition: Partition,
     ) -> Result<ScanResult, Failure> {
         let mut scanned = ScanResult::default();
         loop {
-            scanned.extend(
-                self.scan_partition(namespace, partition, scanned.cursor, SCAN_RECORDS_MAX, false).await?,
+            scanned.merge_page(
+                self.scan_partition(namespace, partition, scanned.next_cursor, RECORDS_PER_SCAN_MAX, false)
+                    .await?,
             );
-            if scanned.cursor.is_none() {
+            if scanned.next_cursor.is_none() {
                 return Ok(scanned);
             }
         }
@@ -130,11 +134,14 @@ impl KeyService {
         partition: Partition,
         after: Option<Key>,
         records_max: usize,
-        include_names: bool,
+        include_key_names: bool,
     ) -> Result<ScanResult, Failure> {
-        let operation = OwnerOperation::Scan { partition, records_max, include_names };
-        let request =
-            OwnerRequest { namespace: namespace.clone(), keys: after.into_iter().collect(), operation };
+        let operation = OwnerOperation::Scan { partition, records_max, include_key_names };
+        let request = OwnerRequest {
+            namespace: namespace.clone(),
+            record_keys: after.into_iter().collect(),
+            operation,
+        };
         let scan = |deadline| self.read_locally_or_at_owner(partition, &request, false, deadline);
         match self.coordinator.run_with_deadline(None, scan).await? {
             OwnerResponse::ScanPage(scanned) => Ok(scanned),
@@ -151,19 +158,19 @@ impl KeyService {
         include_names: bool,
     ) -> Result<ScanResult, Failure> {
         let coordinator = &self.coordinator;
-        let policy = coordinator.key_policy(namespace).await?;
-        let mut scanned = ScanResult { cursor: after, ..ScanResult::default() };
-        let mut remaining = records_max.clamp(1, SCAN_RECORDS_MAX);
+        let policy = coordinator.load_key_policy(namespace).await?;
+        let mut scanned = ScanResult { next_cursor: after, ..ScanResult::default() };
+        let mut remaining = records_max.clamp(1, RECORDS_PER_SCAN_MAX);
         let mut name_bytes = 0;
         while remaining > 0 {
-            let page_size = remaining.min(RECORDS_PER_PAGE);
-            let page = coordinator.engine.scan(partition, scanned.cursor, page_size).await?;
+            let page_size = remaining.min(RECORDS_PER_SCAN_PAGE);
+            let page = coordinator.engine.scan(partition, scanned.next_cursor, page_size).await?;
             let now_ms = coordinator.engine.trusted_wall_ms()?;
             for (key, record) in &page {
-                scanned.records_examined += 1;
-                scanned.cursor = Some(*key);
-                let view = SessionView::open(record, &coordinator.decode_limits)?;
-                if view.namespace() != namespace
+                scanned.examined_record_count += 1;
+                scanned.next_cursor = Some(*key);
+                let record_view = SessionView::open(record, &coordinator.decode_limits)?;
+                if record_view.namespace() != namespace
                     || !matches!(
                         coordinator.load_key_status(*key, record, &policy, now_ms).await?,
                         KeyStatus::Live { .. }
@@ -171,13 +178,17 @@ impl KeyService {
                 {
                     continue;
                 }
-                name_bytes += add_key(&mut scanned, LiveKey { view, principal: "" }, include_names)?;
-                if name_bytes >= MESSAGE_TARGET_BYTES {
+                name_bytes += add_key_to_scan_result(
+                    &mut scanned,
+                    LiveKey { record_view, principal: "" },
+                    include_names,
+                )?;
+                if name_bytes >= GRPC_MESSAGE_TARGET_BYTES {
                     return Ok(scanned);
                 }
             }
             if page.len() < page_size {
-                scanned.cursor = None;
+                scanned.next_cursor = None;
                 break;
             }
             remaining -= page_size;
@@ -191,10 +202,14 @@ impl KeyService {
 
 /// Counts a key in `scanned` unless the key has no content, and adds its name if `include_names` is set.
 /// Returns the length of the added name, in bytes.
-fn add_key(scanned: &mut ScanResult, mut key: LiveKey<'_>, include_names: bool) -> Result<usize, Failure> {
+fn add_key_to_scan_result(
+    scanned: &mut ScanResult,
+    mut key: LiveKey<'_>,
+    include_names: bool,
+) -> Result<usize, Failure> {
     let mut name = None;
     let mut has_content = false;
-    key.view.for_each_entry(&[""; 0], |entry| match entry {
+    key.record_view.for_each_entry(&[""; 0], |entry| match entry {
         ContentEntry::Attribute(KEY_NAME_ATTRIBUTE, value) => name = Some(value.bytes),
         ContentEntry::Attribute(..) => has_content = true,
         ContentEntry::Set(_, members) => has_content |= !members.is_empty(),
@@ -203,10 +218,10 @@ fn add_key(scanned: &mut ScanResult, mut key: LiveKey<'_>, include_names: bool) 
     if !has_content {
         return Ok(0);
     }
-    scanned.keys_by_tag[usize::from(key.view.tag() & 3)] += 1;
-    scanned.expiring_keys += u64::from(key.expires_at_ms().is_some());
-    scanned.unnamed_keys += u64::from(name.is_none());
+    scanned.key_counts_by_logout_rule[usize::from(key.record_view.logout_rule_tag() & 3)] += 1;
+    scanned.expiring_key_count += u64::from(key.expires_at_ms().is_some());
+    scanned.unnamed_key_count += u64::from(name.is_none());
     let name = name.filter(|_| include_names);
-    scanned.names.extend(name.map(Bytes::copy_from_slice));
+    scanned.key_names.extend(name.map(Bytes::copy_from_slice));
     Ok(name.map_or(0, <[u8]>::len))
 }

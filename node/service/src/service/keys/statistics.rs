@@ -11,9 +11,9 @@ use crate::access::Role;
 use crate::service::Permit;
 
 /// The number of examined records after which a key count estimate scans no further partitions.
-const ESTIMATE_SAMPLE_RECORDS: u64 = 10_000;
+const KEY_COUNT_SAMPLE_RECORDS: u64 = 10_000;
 /// The maximum number of partitions that a key count estimate scans concurrently.
-const PARTITIONS_PER_STEP: u16 = 16;
+const CONCURRENT_SAMPLED_PARTITIONS_MAX: u16 = 16;
 /// The number of records per local partition that are sampled to discover namespaces.
 const NAMESPACE_SAMPLE_RECORDS: usize = 32;
 
@@ -21,14 +21,14 @@ const NAMESPACE_SAMPLE_RECORDS: usize = 32;
 #[derive(Clone, Copy, Debug)]
 pub struct KeyCount {
     /// The number of live keys.
-    pub keys: u64,
+    pub total_keys: u64,
     /// The number of keys that have a TTL.
-    pub expiring: u64,
+    pub keys_with_ttl: u64,
 }
 
 impl KeyService {
     /// Estimates the number of keys in the permit's namespace. The result is exact for up to
-    /// `ESTIMATE_SAMPLE_RECORDS` records in the region, and is otherwise extrapolated from a sample of
+    /// `KEY_COUNT_SAMPLE_RECORDS` records in the region, and is otherwise extrapolated from a sample of
     /// whole partitions.
     pub async fn estimate_key_count(&self, permit: &Permit<'_>) -> Result<KeyCount, Failure> {
         permit.require_role(Role::Read)?;
@@ -37,17 +37,21 @@ impl KeyService {
         let partitions = Partition::global(self.coordinator.partition_count).0;
         let mut sum = ScanResult::default();
         let mut counted = 0;
-        while counted < partitions && sum.records_examined < ESTIMATE_SAMPLE_RECORDS {
+        while counted < partitions && sum.examined_record_count < KEY_COUNT_SAMPLE_RECORDS {
             // Start with one partition and then double the sample, so that a large database is not scanned
             // far beyond the sample size.
-            let end = partitions.min(counted.saturating_add(counted.clamp(1, PARTITIONS_PER_STEP)));
-            let counts =
-                (counted..end).map(|partition| self.count_partition(&namespace, Partition(partition)));
-            try_join_all(counts).await?.into_iter().for_each(|scanned| sum.extend(scanned));
+            let end =
+                partitions.min(counted.saturating_add(counted.clamp(1, CONCURRENT_SAMPLED_PARTITIONS_MAX)));
+            let counts = (counted..end)
+                .map(|partition| self.count_keys_in_partition(&namespace, Partition(partition)));
+            try_join_all(counts).await?.into_iter().for_each(|scanned| sum.merge_page(scanned));
             counted = end;
         }
         let extrapolate = |count: u64| count * u64::from(partitions) / u64::from(counted.max(1));
-        Ok(KeyCount { keys: extrapolate(sum.key_count()), expiring: extrapolate(sum.expiring_keys) })
+        Ok(KeyCount {
+            total_keys: extrapolate(sum.key_count()),
+            keys_with_ttl: extrapolate(sum.expiring_key_count),
+        })
     }
 
     /// Returns the namespaces in a sample of this node's records. May miss a namespace that has very few of

@@ -17,29 +17,31 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::Method;
 use sojourn_model::command::KeyWrite;
 use sojourn_model::session::{Generation, Key, SessionView};
-use sojourn_replication::{MESSAGE_TARGET_BYTES, Owner};
+use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 use tokio::sync::SemaphorePermit;
 
-use super::legacy::LegacyResolution;
+use super::legacy::LegacySearchResult;
 use super::locks::LOCK_TTL;
 use super::owner::{CommitRequest, OwnerOperation, OwnerRequest, OwnerResponse, partially_applied_error};
 use super::record::record_version;
 use super::write::method_for_write;
-use super::{KeyAccess, KeyContext, KeyLimits, KeyService, KeyStatus, KeyView, Wait, name, wire};
+use super::{
+    KeyAccess, KeyLimits, KeyRequestContext, KeyService, KeyStatus, KeyView, SlowPathReason, name, wire,
+};
 use crate::access::Role;
-use crate::coordinator::{Deadline, KeyPolicy};
+use crate::coordinator::{Deadline, RedisKeyPolicy};
 use crate::service::Permit;
 
-const KEYS_MAX: usize = 65_536;
+const KEYS_PER_REQUEST_MAX: usize = 65_536;
 /// The maximum total size of the records that one request holds in memory, in bytes. It is also the size of
 /// the memory budget that all large requests on a node share.
-pub(super) const RECORD_BYTES_MAX: usize = 256 << 20;
+pub(super) const LOADED_RECORD_BYTES_MAX: usize = 256 << 20;
 /// The total size of the records that a request may hold without drawing on the node's shared memory budget,
 /// in bytes. The record of a single key always fits.
-const UNMETERED_RECORD_BYTES: usize = 2 << 20;
+const RECORD_BYTES_EXEMPT_FROM_BUDGET: usize = 2 << 20;
 /// The maximum number of times that a Lua script is rerun because it used keys that it did not declare in
 /// `KEYS`.
-const KEY_DISCOVERY_ROUNDS_MAX: usize = 32;
+const SCRIPT_RERUNS_MAX: usize = 32;
 /// The number of conflicts after which a request pauses between retries, so that a persistent conflict does
 /// not occupy a core.
 const IMMEDIATE_RETRIES_MAX: usize = 8;
@@ -53,13 +55,13 @@ pub enum HandlerOutcome {
 }
 
 /// One key of a transaction, with its record and the node that commits its writes.
-pub(super) struct KeySlot {
-    pub(super) name: Bytes,
-    pub(super) key: Key,
-    pub(super) resolution: Option<LegacyResolution>,
+pub(super) struct TransactionKeyState {
+    pub(super) key_name: Bytes,
+    pub(super) record_key: Key,
+    pub(super) legacy_search_result: Option<LegacySearchResult>,
     /// The encoded record. Empty if the key has no record.
-    record: Bytes,
-    owner: Owner,
+    encoded_record: Bytes,
+    owner: PartitionOwner,
 }
 
 /// The state of one Redis request on the slow path. Dropping the transaction releases its key locks.
@@ -68,9 +70,9 @@ struct Transaction<'a> {
     namespace: Arc<str>,
     deadline: Deadline,
     id: u64,
-    slots: Vec<KeySlot>,
+    key_states: Vec<TransactionKeyState>,
     /// The owners and keys for which this transaction may hold locks. The locks are released on drop.
-    locked_keys: Vec<(Owner, Vec<Key>)>,
+    locked_keys: Vec<(PartitionOwner, Vec<Key>)>,
     /// This transaction's share of `KeyService::record_memory_budget`.
     memory_permits: Vec<SemaphorePermit<'a>>,
 }
@@ -79,18 +81,18 @@ impl KeyService {
     /// Calls `handler` on the keys in `names`, which must be distinct, and commits the handler's writes
     /// atomically. `handler` may be called several times, and only its last result is committed. `wait` is
     /// the reason why the request left the fast path, if it was attempted there.
-    pub async fn execute(
+    pub async fn execute_transaction(
         self: &Arc<Self>,
         permit: &Permit<'_>,
         names: Vec<Bytes>,
         mut access: KeyAccess,
-        wait: Option<Wait>,
-        handler: impl FnMut(Vec<(&[u8], KeyView<'_>)>, &KeyContext<'_>) -> HandlerOutcome + Send,
+        wait: Option<SlowPathReason>,
+        handler: impl FnMut(Vec<(&[u8], KeyView<'_>)>, &KeyRequestContext<'_>) -> HandlerOutcome + Send,
     ) -> Result<(), Failure> {
         permit.require_role(Role::Read)?;
         let started_at = self.monotonic_now();
         // The key is contended, so an optimistic commit would probably conflict.
-        access.needs_locks |= wait == Some(Wait::Lock);
+        access.needs_locks |= wait == Some(SlowPathReason::KeyLocked);
         let execute = async {
             let _limit = permit.caller().acquire_in_flight_slot()?;
             let transact = |deadline| async move {
@@ -100,20 +102,20 @@ impl KeyService {
                     namespace,
                     deadline,
                     id: 0,
-                    slots: Vec::new(),
+                    key_states: Vec::new(),
                     locked_keys: Vec::new(),
                     memory_permits: Vec::new(),
                 };
                 transaction.add_keys(names)?;
                 transaction.run_until_committed(permit, access, handler).await
             };
-            self.coordinator.run_admitted(None, transact).await
+            self.coordinator.run_with_in_flight_slot(None, transact).await
         };
         let result = execute.await;
         let counters = &self.coordinator.counters;
         let method =
             *result.as_ref().unwrap_or(if access.may_write { &Method::Update } else { &Method::Get });
-        counters.durations().add(method, result.is_ok(), self.monotonic_now().saturating_sub(started_at));
+        counters.latencies().add(method, result.is_ok(), self.monotonic_now().saturating_sub(started_at));
         match &result {
             Ok(Method::Get) => counters.add_reads(1),
             Ok(_) => counters.add_write(),
@@ -127,15 +129,16 @@ impl KeyService {
         &self,
         namespace: &Arc<str>,
         key: Key,
-        needs_lookup: bool,
+        needs_cross_region_lookup: bool,
         deadline: Deadline,
     ) -> Result<Bytes, Failure> {
         let partition = self.coordinator.engine.partition(&key);
-        let operation = OwnerOperation::Read { transaction_id: 0, needs_lookup };
-        let request = OwnerRequest { namespace: namespace.clone(), keys: vec![key], operation };
+        let operation = OwnerOperation::Read { transaction_id: 0, needs_cross_region_lookup };
+        let request = OwnerRequest { namespace: namespace.clone(), record_keys: vec![key], operation };
         // Let the owner do the lookup, so that a write that follows this read finds the key there.
-        let is_unknown = self.coordinator.engine.try_inspect(key, |record| record.is_none()) == Some(true);
-        let prefers_owner = needs_lookup
+        let is_unknown =
+            self.coordinator.engine.try_inspect_record(key, |record| record.is_none()) == Some(true);
+        let prefers_owner = needs_cross_region_lookup
             && is_unknown
             && self.replication.region_view(self.monotonic_now()).has_other_regions();
         match self.read_locally_or_at_owner(partition, &request, prefers_owner, deadline).await? {
@@ -147,17 +150,23 @@ impl KeyService {
 
 impl Transaction<'_> {
     fn add_keys(&mut self, names: Vec<Bytes>) -> Result<(), Failure> {
-        if self.slots.len() + names.len() > KEYS_MAX {
+        if self.key_states.len() + names.len() > KEYS_PER_REQUEST_MAX {
             return Err(Failure::new(
                 Reason::LimitExceeded,
-                format!("a command may use at most {KEYS_MAX} keys"),
+                format!("a command may use at most {KEYS_PER_REQUEST_MAX} keys"),
             ));
         }
-        let slot = |name: Bytes| {
-            let key = self.service.record_key(&self.namespace, &name);
-            KeySlot { name, key, resolution: None, record: Bytes::new(), owner: Owner::Unowned }
+        let slot = |key_name: Bytes| {
+            let record_key = self.service.record_key(&self.namespace, &key_name);
+            TransactionKeyState {
+                key_name,
+                record_key,
+                legacy_search_result: None,
+                encoded_record: Bytes::new(),
+                owner: PartitionOwner::Unowned,
+            }
         };
-        self.slots.extend(names.into_iter().map(slot).collect::<Vec<_>>());
+        self.key_states.extend(names.into_iter().map(slot).collect::<Vec<_>>());
         Ok(())
     }
 
@@ -167,48 +176,49 @@ impl Transaction<'_> {
         &mut self,
         permit: &Permit<'_>,
         mut access: KeyAccess,
-        mut handler: impl FnMut(Vec<(&[u8], KeyView<'_>)>, &KeyContext<'_>) -> HandlerOutcome + Send,
+        mut handler: impl FnMut(Vec<(&[u8], KeyView<'_>)>, &KeyRequestContext<'_>) -> HandlerOutcome + Send,
     ) -> Result<Method, Failure> {
         let service = self.service;
         let generations_enabled = access.may_write && service.try_enable_generations(self.deadline).await?;
-        let mut rounds = 0;
+        let mut script_reruns = 0;
         let mut conflicts = 0;
         for attempt in 0.. {
             // Release the previous attempt's locks. The new attempt gets a new ID, so a delayed abort cannot
             // release its locks.
-            self.abort();
+            self.release_locks();
             self.id = service.coordinator.env.rng.with(|rng| rng.random_range(1..=u64::MAX));
             let Some(locked_at) = self.read_and_lock_keys(&mut access, attempt).await? else {
-                self.abort();
+                self.release_locks();
                 service.wait_before_retry(self.deadline).await?;
                 continue;
             };
-            let policy = service.coordinator.key_policy(&self.namespace).await?;
+            let policy = service.coordinator.load_key_policy(&self.namespace).await?;
             let now_ms = service.coordinator.engine.trusted_wall_ms()?;
-            let statuses = self.load_statuses(&policy, now_ms).await?;
+            let statuses = self.load_key_statuses(&policy, now_ms).await?;
             if self.resolve_legacy_records(&statuses, &policy, access, generations_enabled).await? {
                 continue;
             }
-            let may_miss_keys = service.replication.region_view(service.monotonic_now()).may_miss_keys();
-            let context = KeyContext {
+            let may_have_unreachable_keys =
+                service.replication.region_view(service.monotonic_now()).keys_may_exist_elsewhere();
+            let context = KeyRequestContext {
                 namespace: &self.namespace,
                 now_ms,
                 limits: KeyLimits::from_policy(&policy),
-                may_miss_keys,
+                may_have_unreachable_keys,
             };
-            let key_views = self.slots.iter().zip(statuses).map(|(slot, status)| {
-                Ok((&*slot.name, self.resolved_key_view(slot, status, generations_enabled)?))
+            let key_views = self.key_states.iter().zip(statuses).map(|(slot, status)| {
+                Ok((&*slot.key_name, self.key_view_for_handler(slot, status, generations_enabled)?))
             });
             match handler(key_views.collect::<Result<_, Failure>>()?, &context) {
-                HandlerOutcome::NeedsMoreKeys(_) if rounds >= KEY_DISCOVERY_ROUNDS_MAX => {
+                HandlerOutcome::NeedsMoreKeys(_) if script_reruns >= SCRIPT_RERUNS_MAX => {
                     let message = format!(
-                        "a script may be rerun at most {KEY_DISCOVERY_ROUNDS_MAX} times to discover undeclared keys; pass \
+                        "a script may be rerun at most {SCRIPT_RERUNS_MAX} times to discover undeclared keys; pass \
                          them in KEYS"
                     );
                     return Err(Failure::new(Reason::LimitExceeded, message));
                 }
                 HandlerOutcome::NeedsMoreKeys(names) => {
-                    rounds += 1;
+                    script_reruns += 1;
                     self.add_keys(names)?;
                 }
                 HandlerOutcome::Commit(_) if !access.may_write => return Ok(Method::Get),
@@ -247,45 +257,53 @@ impl Transaction<'_> {
     ) -> Result<Option<Duration>, Failure> {
         let service = self.service;
         let mut can_read_locally = true;
-        for slot in &mut self.slots {
-            let partition = service.coordinator.engine.partition(&slot.key);
+        for slot in &mut self.key_states {
+            let partition = service.coordinator.engine.partition(&slot.record_key);
             slot.owner = service.partition_owner(partition, attempt);
             can_read_locally &= service
                 .replication
                 .region_view(service.monotonic_now())
-                .may_read(partition, service.monotonic_now());
+                .may_read_locally(partition, service.monotonic_now());
         }
-        let takes_locks = access.needs_locks || self.slots.len() > 1 || access.may_write && !can_read_locally;
+        let takes_locks =
+            access.needs_locks || self.key_states.len() > 1 || access.may_write && !can_read_locally;
         // Clear the flag, so that retries do not repeat the lookup.
-        let lookup_requested = std::mem::take(&mut access.needs_lookup);
-        let needs_lookup = lookup_requested && service.may_need_lookup(&self.namespace).await?;
+        let lookup_requested = std::mem::take(&mut access.needs_cross_region_lookup);
+        let needs_lookup = lookup_requested && service.may_need_replica_lookup(&self.namespace).await?;
         if !takes_locks || needs_lookup {
             // With locks, the records are read again below, where they count against the memory budget.
             let keep = |record| if takes_locks { Bytes::new() } else { record };
-            let read = |slot: &KeySlot| {
-                service.read_record(&self.namespace, slot.key, lookup_requested, self.deadline).map_ok(keep)
+            let read = |slot: &TransactionKeyState| {
+                service
+                    .read_record(&self.namespace, slot.record_key, lookup_requested, self.deadline)
+                    .map_ok(keep)
             };
             // Without locks there is at most one key, so overwriting `records` for each chunk loses nothing.
             let mut records = Vec::new();
-            for slots in self.slots.chunks(256) {
+            for slots in self.key_states.chunks(256) {
                 records = try_join_all(slots.iter().map(read)).await?;
             }
             if !takes_locks {
-                self.slots.iter_mut().zip(records).for_each(|(slot, record)| slot.record = record);
+                self.key_states
+                    .iter_mut()
+                    .zip(records)
+                    .for_each(|(slot, record)| slot.encoded_record = record);
                 return Ok(Some(service.monotonic_now()));
             }
         }
         let locked_at = service.monotonic_now();
         let mut bytes = 0;
-        for (owner, indexes) in self.group_by_owner() {
+        for (owner, indexes) in self.group_keys_by_owner() {
             // Register the locks before requesting them, so that they are released even if the request fails
             // or is canceled.
-            self.locked_keys.push((owner, indexes.iter().map(|index| self.slots[*index].key).collect()));
+            self.locked_keys
+                .push((owner, indexes.iter().map(|index| self.key_states[*index].record_key).collect()));
             let mut remaining = &indexes[..];
             while !remaining.is_empty() {
-                let operation = OwnerOperation::Read { transaction_id: self.id, needs_lookup: false };
+                let operation =
+                    OwnerOperation::Read { transaction_id: self.id, needs_cross_region_lookup: false };
                 let response = service
-                    .send_to_owner(owner, self.build_request(remaining, operation), &[], self.deadline)
+                    .send_to_owner(owner, self.build_owner_request(remaining, operation), &[], self.deadline)
                     .await?;
                 let OwnerResponse::Records(records) = response else { return Ok(None) };
                 let (read, rest) = remaining
@@ -293,7 +311,7 @@ impl Transaction<'_> {
                     .ok_or_else(wire::malformed_message_error)?;
                 for (index, record) in read.iter().zip(records) {
                     bytes += record.len();
-                    self.slots[*index].record = record;
+                    self.key_states[*index].encoded_record = record;
                 }
                 self.reserve_memory(bytes)?;
                 remaining = rest;
@@ -304,13 +322,14 @@ impl Transaction<'_> {
 
     /// Reserves enough of the shared memory budget to hold `bytes` of records in total.
     fn reserve_memory(&mut self, bytes: usize) -> Result<(), Failure> {
-        if bytes > RECORD_BYTES_MAX {
-            let message =
-                format!("the keys in one command may contain at most {RECORD_BYTES_MAX} bytes in total");
+        if bytes > LOADED_RECORD_BYTES_MAX {
+            let message = format!(
+                "the keys in one command may contain at most {LOADED_RECORD_BYTES_MAX} bytes in total"
+            );
             return Err(Failure::new(Reason::LimitExceeded, message));
         }
         let reserved: usize = self.memory_permits.iter().map(SemaphorePermit::num_permits).sum();
-        let missing = bytes.saturating_sub(UNMETERED_RECORD_BYTES + reserved);
+        let missing = bytes.saturating_sub(RECORD_BYTES_EXEMPT_FROM_BUDGET + reserved);
         if missing > 0 {
             let overloaded =
                 |_| Failure::new(Reason::Overloaded, "too many large commands are running on this node");
@@ -323,33 +342,42 @@ impl Transaction<'_> {
 
     /// Groups the indexes of the transaction's keys by owner. The result is sorted by the owner's replica ID
     /// and then by key, which is the lock order that prevents deadlocks.
-    fn group_by_owner(&self) -> Vec<(Owner, Vec<usize>)> {
+    fn group_keys_by_owner(&self) -> Vec<(PartitionOwner, Vec<usize>)> {
         let mut groups = BTreeMap::new();
-        for (index, slot) in self.slots.iter().enumerate() {
+        for (index, slot) in self.key_states.iter().enumerate() {
             let replica = match slot.owner {
-                Owner::ThisNode => Some(self.service.coordinator.router.local_replica()),
-                Owner::Peer(replica) | Owner::LegacyPeer(replica) => Some(replica),
-                Owner::Unowned => None,
+                PartitionOwner::ThisNode => Some(self.service.coordinator.router.local_replica()),
+                PartitionOwner::Peer(replica) | PartitionOwner::LegacyPeer(replica) => Some(replica),
+                PartitionOwner::Unowned => None,
             };
             groups.entry(replica).or_insert_with(|| (slot.owner, Vec::new())).1.push(index);
         }
         let mut groups: Vec<_> = groups.into_values().collect();
-        groups.iter_mut().for_each(|(_, indexes)| indexes.sort_by_key(|index| self.slots[*index].key));
+        groups
+            .iter_mut()
+            .for_each(|(_, indexes)| indexes.sort_by_key(|index| self.key_states[*index].record_key));
         groups
     }
 
-    fn build_request(&self, indexes: &[usize], operation: OwnerOperation) -> OwnerRequest {
-        let keys = indexes.iter().map(|index| self.slots[*index].key).collect();
-        OwnerRequest { namespace: self.namespace.clone(), keys, operation }
+    fn build_owner_request(&self, indexes: &[usize], operation: OwnerOperation) -> OwnerRequest {
+        let record_keys = indexes.iter().map(|index| self.key_states[*index].record_key).collect();
+        OwnerRequest { namespace: self.namespace.clone(), record_keys, operation }
     }
 
-    async fn load_statuses(&self, policy: &KeyPolicy, now_ms: u64) -> Result<Vec<KeyStatus>, Failure> {
-        let mut statuses = Vec::with_capacity(self.slots.len());
-        for slot in &self.slots {
-            statuses.push(match slot.record.is_empty() {
-                true => KeyStatus::Unknown,
+    async fn load_key_statuses(
+        &self,
+        policy: &RedisKeyPolicy,
+        now_ms: u64,
+    ) -> Result<Vec<KeyStatus>, Failure> {
+        let mut statuses = Vec::with_capacity(self.key_states.len());
+        for slot in &self.key_states {
+            statuses.push(match slot.encoded_record.is_empty() {
+                true => KeyStatus::NoRecord,
                 false => {
-                    self.service.coordinator.load_key_status(slot.key, &slot.record, policy, now_ms).await?
+                    self.service
+                        .coordinator
+                        .load_key_status(slot.record_key, &slot.encoded_record, policy, now_ms)
+                        .await?
                 }
             });
         }
@@ -361,27 +389,31 @@ impl Transaction<'_> {
     async fn resolve_legacy_records(
         &mut self,
         statuses: &[KeyStatus],
-        policy: &KeyPolicy,
+        policy: &RedisKeyPolicy,
         access: KeyAccess,
         generations_enabled: bool,
     ) -> Result<bool, Failure> {
         let mut unresolved = Vec::new();
-        for (index, (slot, status)) in self.slots.iter().zip(statuses).enumerate() {
-            let is_needed = match (status, &slot.resolution) {
-                (KeyStatus::Unknown, resolution) => {
-                    resolution.is_none() && !self.service.id_secrets.alternates.is_empty()
+        for (index, (slot, status)) in self.key_states.iter().zip(statuses).enumerate() {
+            let is_needed = match (status, &slot.legacy_search_result) {
+                (KeyStatus::NoRecord, resolution) => {
+                    resolution.is_none() && !self.service.id_secrets.alternate_secrets.is_empty()
                 }
-                (_, Some(resolution)) if resolution.version == record_version(&slot.record) => false,
-                (status, _) => self.raw_key_view(slot, *status)?.may_have_newer_legacy_record(),
+                (_, Some(resolution))
+                    if resolution.record_version == record_version(&slot.encoded_record) =>
+                {
+                    false
+                }
+                (status, _) => self.key_view_from_record(slot, *status)?.may_have_newer_legacy_record(),
             };
             unresolved.extend(is_needed.then_some(index));
         }
         if unresolved.is_empty() {
             return Ok(false);
         }
-        self.abort();
+        self.release_locks();
         for index in unresolved {
-            let slot = &mut self.slots[index];
+            let slot = &mut self.key_states[index];
             let can_reuse_base = generations_enabled || !access.may_write;
             self.service
                 .resolve_legacy_record(&self.namespace, slot, policy, can_reuse_base, self.deadline)
@@ -390,32 +422,39 @@ impl Transaction<'_> {
         Ok(true)
     }
 
-    fn raw_key_view<'r>(&self, slot: &'r KeySlot, status: KeyStatus) -> Result<KeyView<'r>, Failure> {
-        if slot.record.is_empty() {
-            return Ok(KeyView::unknown());
+    fn key_view_from_record<'r>(
+        &self,
+        slot: &'r TransactionKeyState,
+        status: KeyStatus,
+    ) -> Result<KeyView<'r>, Failure> {
+        if slot.encoded_record.is_empty() {
+            return Ok(KeyView::without_record());
         }
-        let mut view = SessionView::open(&slot.record, &self.service.coordinator.decode_limits)?;
+        let mut view = SessionView::open(&slot.encoded_record, &self.service.coordinator.decode_limits)?;
         let principal = view.take_login()?.map_or("", |auth| auth.principal);
-        Ok(KeyView::new(&slot.record, view, status, principal))
+        Ok(KeyView::new(&slot.encoded_record, view, status, principal))
     }
 
     /// Builds the view of a key that the handler receives. If the key's records from data format 5 were
     /// searched, applies the status and the deadline limit that the search found.
-    fn resolved_key_view<'r>(
+    fn key_view_for_handler<'r>(
         &self,
-        slot: &'r KeySlot,
+        slot: &'r TransactionKeyState,
         status: KeyStatus,
         generations_enabled: bool,
     ) -> Result<KeyView<'r>, Failure> {
-        let mut key_view = self.raw_key_view(slot, status)?;
-        let legacy_generation = slot.resolution.as_ref().map_or(0, |resolution| resolution.legacy_generation);
-        key_view.is_reusable =
+        let mut key_view = self.key_view_from_record(slot, status)?;
+        let legacy_generation =
+            slot.legacy_search_result.as_ref().map_or(0, |resolution| resolution.legacy_generation);
+        key_view.is_record_reusable =
             key_view.generation != Generation::NONE || generations_enabled && legacy_generation == 0;
-        if let Some(resolution) =
-            slot.resolution.as_ref().filter(|candidate| candidate.version == record_version(&slot.record))
+        if let Some(resolution) = slot
+            .legacy_search_result
+            .as_ref()
+            .filter(|candidate| candidate.record_version == record_version(&slot.encoded_record))
         {
-            key_view.status = resolution.last_status.unwrap_or(key_view.status);
-            key_view.deadline_ms_max = resolution.deadline_ms_max;
+            key_view.status = resolution.last_ended_status.unwrap_or(key_view.status);
+            key_view.absolute_deadline_ms_max = resolution.absolute_deadline_ms_max;
         }
         Ok(key_view)
     }
@@ -428,9 +467,13 @@ impl Transaction<'_> {
         // Authorize every write before sending any, so that a denied write leaves all keys unchanged.
         let mut audit_entries = Vec::new();
         for (index, write) in &writes {
-            audit_entries.extend(self.service.authorize_write(permit, self.slots[*index].key, write)?);
+            audit_entries.extend(self.service.authorize_write(
+                permit,
+                self.key_states[*index].record_key,
+                write,
+            )?);
         }
-        let mut parts = self.split_into_commits(writes.into_iter().collect());
+        let mut parts = self.split_into_commit_requests(writes.into_iter().collect());
         let outcome = match parts.pop() {
             None => Ok(OwnerResponse::Done),
             Some((owner, request, ids)) if parts.is_empty() => {
@@ -438,7 +481,8 @@ impl Transaction<'_> {
             }
             Some(last) => {
                 let outcomes =
-                    join_all(parts.into_iter().chain([last]).map(|part| self.commit_part(part))).await;
+                    join_all(parts.into_iter().chain([last]).map(|part| self.commit_transaction_part(part)))
+                        .await;
                 outcomes.into_iter().collect::<Result<(), Failure>>().map(|()| OwnerResponse::Done)
             }
         };
@@ -456,16 +500,16 @@ impl Transaction<'_> {
 
     /// Splits the writes into one commit request per owner, or several if an owner's writes do not fit into
     /// one message.
-    fn split_into_commits(
+    fn split_into_commit_requests(
         &self,
         mut writes: BTreeMap<usize, KeyWrite>,
-    ) -> Vec<(Owner, OwnerRequest, Vec<String>)> {
+    ) -> Vec<(PartitionOwner, OwnerRequest, Vec<String>)> {
         let mut chunks = Vec::new();
-        for (owner, indexes) in self.group_by_owner() {
+        for (owner, indexes) in self.group_keys_by_owner() {
             let mut bytes = 0;
             let is_same_chunk = |index: &usize, _: &usize| {
                 bytes += writes.get(index).map_or(0, estimate_write_bytes);
-                let fits = owner == Owner::ThisNode || bytes < MESSAGE_TARGET_BYTES;
+                let fits = owner == PartitionOwner::ThisNode || bytes < GRPC_MESSAGE_TARGET_BYTES;
                 // Reset the byte count when a new chunk starts.
                 bytes *= usize::from(fits);
                 fits
@@ -474,30 +518,33 @@ impl Transaction<'_> {
         }
         // With several parts, one may be applied while another is rejected, so the transaction can no longer
         // restart.
-        let is_decided = chunks.len() > 1;
-        let part = |(owner, indexes): (Owner, Vec<usize>)| {
-            let slots = || indexes.iter().map(|index| &self.slots[*index]);
-            let versions = slots().map(|slot| record_version(&slot.record)).collect();
+        let is_commit_decided = chunks.len() > 1;
+        let part = |(owner, indexes): (PartitionOwner, Vec<usize>)| {
+            let slots = || indexes.iter().map(|index| &self.key_states[*index]);
+            let expected_versions = slots().map(|slot| record_version(&slot.encoded_record)).collect();
             let chunk_writes = indexes
                 .iter()
                 .enumerate()
                 .filter_map(|(position, index)| Some((position, writes.remove(index)?)));
             let commit = CommitRequest {
                 transaction_id: self.id,
-                versions,
+                expected_versions,
                 writes: chunk_writes.collect(),
-                is_decided,
+                is_commit_decided,
             };
-            let id = |slot: &KeySlot| {
+            let id = |slot: &TransactionKeyState| {
                 name::legacy_generation_id(
-                    &slot.name,
-                    slot.resolution.as_ref().map_or(0, |resolution| resolution.legacy_generation),
+                    &slot.key_name,
+                    slot.legacy_search_result.as_ref().map_or(0, |resolution| resolution.legacy_generation),
                 )
                 .into_owned()
             };
-            let ids =
-                if matches!(owner, Owner::LegacyPeer(_)) { slots().map(id).collect() } else { Vec::new() };
-            (owner, self.build_request(&indexes, OwnerOperation::Commit(commit)), ids)
+            let ids = if matches!(owner, PartitionOwner::LegacyPeer(_)) {
+                slots().map(id).collect()
+            } else {
+                Vec::new()
+            };
+            (owner, self.build_owner_request(&indexes, OwnerOperation::Commit(commit)), ids)
         };
         chunks.into_iter().map(part).collect()
     }
@@ -505,9 +552,9 @@ impl Transaction<'_> {
     /// Sends one of the commit requests of a transaction that needs several. If the owner rejects the
     /// request, sends each write separately to its key's current owner, which checks that the record has not
     /// changed.
-    async fn commit_part(
+    async fn commit_transaction_part(
         &self,
-        (owner, request, ids): (Owner, OwnerRequest, Vec<String>),
+        (owner, request, ids): (PartitionOwner, OwnerRequest, Vec<String>),
     ) -> Result<(), Failure> {
         let service = self.service;
         let response = service.send_to_owner(owner, request.clone(), &ids, self.deadline).await?;
@@ -517,17 +564,17 @@ impl Transaction<'_> {
             return Ok(());
         };
         for (index, write) in commit.writes {
-            let key = request.keys[index];
-            let versions = vec![commit.versions[index]];
+            let key = request.record_keys[index];
+            let expected_versions = vec![commit.expected_versions[index]];
             let commit = CommitRequest {
                 transaction_id: self.id,
-                versions,
+                expected_versions,
                 writes: vec![(0, write)],
-                is_decided: true,
+                is_commit_decided: true,
             };
             let single = OwnerRequest {
                 namespace: self.namespace.clone(),
-                keys: vec![key],
+                record_keys: vec![key],
                 operation: OwnerOperation::Commit(commit),
             };
             for attempt in 0.. {
@@ -550,14 +597,14 @@ impl Transaction<'_> {
 
     /// Releases all of the transaction's locks, without waiting for the owners to respond. If a release
     /// message is lost, the lock expires after its TTL.
-    fn abort(&mut self) {
-        for (owner, keys) in self.locked_keys.drain(..) {
+    fn release_locks(&mut self) {
+        for (owner, record_keys) in self.locked_keys.drain(..) {
             match owner {
-                Owner::ThisNode => self.service.locks.release(&keys, self.id),
-                Owner::Peer(_) => {
+                PartitionOwner::ThisNode => self.service.key_locks.release(&record_keys, self.id),
+                PartitionOwner::Peer(_) => {
                     let request = OwnerRequest {
                         namespace: self.namespace.clone(),
-                        keys,
+                        record_keys,
                         operation: OwnerOperation::Abort { transaction_id: self.id },
                     };
                     let service = self.service.clone();
@@ -566,7 +613,7 @@ impl Transaction<'_> {
                     };
                     self.service.coordinator.env.spawn.spawn("keys.abort", Box::pin(release));
                 }
-                Owner::LegacyPeer(_) | Owner::Unowned => {}
+                PartitionOwner::LegacyPeer(_) | PartitionOwner::Unowned => {}
             }
         }
     }
@@ -574,14 +621,14 @@ impl Transaction<'_> {
 
 impl Drop for Transaction<'_> {
     fn drop(&mut self) {
-        self.abort();
+        self.release_locks();
     }
 }
 
 impl KeyService {
     /// Returns whether a read command may have to query other replicas.
-    async fn may_need_lookup(&self, namespace: &str) -> Result<bool, Failure> {
-        let level = self.coordinator.key_policy(namespace).await?.read_consistency();
+    async fn may_need_replica_lookup(&self, namespace: &str) -> Result<bool, Failure> {
+        let level = self.coordinator.load_key_policy(namespace).await?.read_consistency();
         Ok(level != sojourn_replication::Consistency::LocalOne
             || self.replication.region_view(self.monotonic_now()).has_other_regions())
     }

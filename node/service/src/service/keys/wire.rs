@@ -13,14 +13,14 @@ use sojourn_model::session::{AuthBlock, Generation, Key, Partition, Value, Value
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::key_request::Operation as Kind;
 use sojourn_proto::session::v1 as session;
-use sojourn_replication::KeyHandler;
+use sojourn_replication::RedisKeyRequestHandler;
 
 use super::owner::{CommitRequest, OwnerOperation, OwnerRequest, OwnerResponse};
 use super::{KeyService, ScanResult};
 
-impl KeyHandler for KeyService {
+impl RedisKeyRequestHandler for KeyService {
     /// Runs another node's key request. The sending node has already authorized its client.
-    fn handle(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse> {
+    fn handle_key_request(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse> {
         Box::pin(async move {
             let id = request.id;
             let timeout = Some(Duration::from_millis(request.timeout_ms.into()));
@@ -28,7 +28,7 @@ impl KeyHandler for KeyService {
                 let request = decode_request(request).ok_or_else(malformed_message_error)?;
                 // A graceful shutdown waits for accepted requests, and leaves new ones to the next owner.
                 // Aborts are always accepted, because they only release locks.
-                let _in_flight = match self.coordinator.acquire_slot() {
+                let _in_flight = match self.coordinator.acquire_in_flight_slot() {
                     Ok(in_flight) => Some(in_flight),
                     Err(_) if matches!(request.operation, OwnerOperation::Abort { .. }) => None,
                     Err(_) => return Ok(OwnerResponse::NotOwner),
@@ -48,13 +48,13 @@ pub(super) fn malformed_message_error() -> Failure {
 
 /// The kind of `OwnerResponse` that a key operation returns on success.
 #[derive(Clone, Copy)]
-pub(super) enum ResponseKind {
+pub(super) enum OwnerResponseKind {
     Records,
     Done,
     ScanPage,
 }
 
-impl ResponseKind {
+impl OwnerResponseKind {
     pub(super) fn for_operation(operation: &OwnerOperation) -> Self {
         match operation {
             OwnerOperation::Read { .. } => Self::Records,
@@ -66,28 +66,33 @@ impl ResponseKind {
 
 pub(super) fn encode_request(request: OwnerRequest, timeout: Duration) -> pb::KeyRequest {
     let operation = match request.operation {
-        OwnerOperation::Read { transaction_id, needs_lookup } => {
-            Kind::Read(pb::ReadKeys { transaction: transaction_id, is_lookup: needs_lookup })
+        OwnerOperation::Read { transaction_id, needs_cross_region_lookup } => {
+            Kind::Read(pb::ReadKeys { transaction: transaction_id, is_lookup: needs_cross_region_lookup })
         }
         OwnerOperation::Abort { transaction_id } => {
             Kind::Commit(pb::CommitKeys { transaction: transaction_id, is_abort: true, ..Default::default() })
         }
-        OwnerOperation::Commit(CommitRequest { transaction_id, versions, writes, is_decided }) => {
+        OwnerOperation::Commit(CommitRequest {
+            transaction_id,
+            expected_versions,
+            writes,
+            is_commit_decided,
+        }) => {
             let writes = writes.into_iter().map(encode_write).collect();
             Kind::Commit(pb::CommitKeys {
                 transaction: transaction_id,
-                versions,
+                versions: expected_versions,
                 writes,
-                is_decided,
+                is_decided: is_commit_decided,
                 is_abort: false,
             })
         }
-        OwnerOperation::Scan { partition, records_max, include_names } => {
+        OwnerOperation::Scan { partition, records_max, include_key_names } => {
             let records_max = u32::try_from(records_max).unwrap_or(u32::MAX);
             Kind::Scan(pb::ScanKeys {
                 partition: partition.0.into(),
                 records_max,
-                wants_names: include_names,
+                wants_names: include_key_names,
             })
         }
     };
@@ -95,35 +100,44 @@ pub(super) fn encode_request(request: OwnerRequest, timeout: Duration) -> pb::Ke
         id: 0,
         timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
         namespace: request.namespace.to_string(),
-        keys: request.keys.iter().map(|key| Bytes::copy_from_slice(&key.0)).collect(),
+        keys: request.record_keys.iter().map(|key| Bytes::copy_from_slice(&key.0)).collect(),
         operation: Some(operation),
     }
 }
 
 fn decode_request(request: pb::KeyRequest) -> Option<OwnerRequest> {
     let namespace: Arc<str> = request.namespace.into();
-    let keys: Vec<Key> = request.keys.iter().map(decode_key).collect::<Option<_>>()?;
+    let record_keys: Vec<Key> = request.keys.iter().map(decode_key).collect::<Option<_>>()?;
     let operation = match request.operation? {
-        Kind::Read(pb::ReadKeys { transaction: transaction_id, is_lookup: needs_lookup }) => {
-            OwnerOperation::Read { transaction_id, needs_lookup }
+        Kind::Read(pb::ReadKeys { transaction: transaction_id, is_lookup: needs_cross_region_lookup }) => {
+            OwnerOperation::Read { transaction_id, needs_cross_region_lookup }
         }
         Kind::Commit(commit) if commit.is_abort => {
             OwnerOperation::Abort { transaction_id: commit.transaction }
         }
-        Kind::Commit(commit) if commit.versions.len() != keys.len() => return None,
+        Kind::Commit(commit) if commit.versions.len() != record_keys.len() => return None,
         Kind::Commit(pb::CommitKeys {
-            transaction: transaction_id, versions, writes, is_decided, ..
+            transaction: transaction_id,
+            versions: expected_versions,
+            writes,
+            is_decided: is_commit_decided,
+            ..
         }) => {
             let writes =
                 writes.into_iter().map(|write| decode_write(write, &namespace)).collect::<Option<_>>()?;
-            OwnerOperation::Commit(CommitRequest { transaction_id, versions, writes, is_decided })
+            OwnerOperation::Commit(CommitRequest {
+                transaction_id,
+                expected_versions,
+                writes,
+                is_commit_decided,
+            })
         }
-        Kind::Scan(pb::ScanKeys { partition, records_max, wants_names: include_names }) => {
+        Kind::Scan(pb::ScanKeys { partition, records_max, wants_names: include_key_names }) => {
             let partition = Partition(partition.try_into().ok()?);
-            OwnerOperation::Scan { partition, records_max: records_max.try_into().ok()?, include_names }
+            OwnerOperation::Scan { partition, records_max: records_max.try_into().ok()?, include_key_names }
         }
     };
-    Some(OwnerRequest { namespace, keys, operation })
+    Some(OwnerRequest { namespace, record_keys, operation })
 }
 
 fn decode_key(bytes: &Bytes) -> Option<Key> {
@@ -131,16 +145,16 @@ fn decode_key(bytes: &Bytes) -> Option<Key> {
 }
 
 fn encode_write((index, write): (usize, KeyWrite)) -> pb::KeyWrite {
-    let (ttl_change, ttl_ms) = match write.ttl {
+    let (ttl_change, ttl_ms) = match write.ttl_change {
         TtlChange::Keep => (pb::TtlChange::Unspecified, 0),
         TtlChange::Set(ttl_ms) => (pb::TtlChange::Set, ttl_ms),
-        TtlChange::Pin => (pb::TtlChange::Pin, 0),
-        TtlChange::Unpin => (pb::TtlChange::Unpin, 0),
+        TtlChange::Persist => (pb::TtlChange::Pin, 0),
+        TtlChange::RestoreInitial => (pb::TtlChange::Unpin, 0),
     };
     let mut encoded = pb::KeyWrite {
         key: u32::try_from(index).unwrap_or(u32::MAX),
-        epoch: write.generation.epoch,
-        renewal: write.generation.renewal,
+        epoch: write.observed_generation.epoch_hlc,
+        renewal: write.observed_generation.renewal_count,
         now_ms: write.now_ms,
         changes: Some(encode_changes(write.changes)),
         ttl_change: ttl_change.into(),
@@ -148,18 +162,18 @@ fn encode_write((index, write): (usize, KeyWrite)) -> pb::KeyWrite {
         ..pb::KeyWrite::default()
     };
     let action = match write.action {
-        KeyAction::Change => pb::KeyAction::Change,
-        KeyAction::Delete { raises_epoch: true, .. } => pb::KeyAction::Delete,
-        KeyAction::Delete { raises_epoch: false, .. } => pb::KeyAction::DeleteSingleUse,
-        KeyAction::Begin(birth) => {
+        KeyAction::Update => pb::KeyAction::Change,
+        KeyAction::Delete { assigns_generation: true, .. } => pb::KeyAction::Delete,
+        KeyAction::Delete { assigns_generation: false, .. } => pb::KeyAction::DeleteSingleUse,
+        KeyAction::StartGeneration(birth) => {
             encoded.idle_timeout_ms = birth.idle_timeout_ms;
             encoded.absolute_timeout_ms = birth.absolute_timeout_ms;
-            encoded.tag = birth.tag.into();
-            match birth.succession {
-                GenerationCause::SingleUse => pb::KeyAction::BeginSingleUse,
+            encoded.tag = birth.logout_rule_tag.into();
+            match birth.cause {
+                GenerationCause::UnversionedCreation => pb::KeyAction::BeginSingleUse,
                 GenerationCause::Recreation => pb::KeyAction::BeginRecreation,
                 GenerationCause::Compaction => pb::KeyAction::BeginCompaction,
-                GenerationCause::Delete => pb::KeyAction::BeginAfterDelete,
+                GenerationCause::DeleteAndRecreate => pb::KeyAction::BeginAfterDelete,
             }
         }
     };
@@ -167,37 +181,40 @@ fn encode_write((index, write): (usize, KeyWrite)) -> pb::KeyWrite {
 }
 
 fn decode_write(write: pb::KeyWrite, namespace: &Arc<str>) -> Option<(usize, KeyWrite)> {
-    let tag = u8::try_from(write.tag).ok().filter(|tag| *tag < 4)?;
-    let begin = |succession| {
+    let logout_rule_tag = u8::try_from(write.tag).ok().filter(|logout_rule_tag| *logout_rule_tag < 4)?;
+    let begin = |cause| {
         let pb::KeyWrite { idle_timeout_ms, absolute_timeout_ms, .. } = write;
-        KeyAction::Begin(NewGeneration {
+        KeyAction::StartGeneration(NewGeneration {
             namespace: namespace.clone(),
-            succession,
+            cause,
             idle_timeout_ms,
             absolute_timeout_ms,
-            tag,
+            logout_rule_tag,
         })
     };
-    let delete = |raises_epoch| KeyAction::Delete { namespace: namespace.clone(), raises_epoch };
+    let delete = |assigns_generation| KeyAction::Delete { namespace: namespace.clone(), assigns_generation };
     let action = match write.action.try_into().ok()? {
         pb::KeyAction::Unspecified => return None,
-        pb::KeyAction::Change => KeyAction::Change,
-        pb::KeyAction::BeginSingleUse => begin(GenerationCause::SingleUse),
+        pb::KeyAction::Change => KeyAction::Update,
+        pb::KeyAction::BeginSingleUse => begin(GenerationCause::UnversionedCreation),
         pb::KeyAction::BeginRecreation => begin(GenerationCause::Recreation),
         pb::KeyAction::BeginCompaction => begin(GenerationCause::Compaction),
-        pb::KeyAction::BeginAfterDelete => begin(GenerationCause::Delete),
+        pb::KeyAction::BeginAfterDelete => begin(GenerationCause::DeleteAndRecreate),
         pb::KeyAction::Delete => delete(true),
         pb::KeyAction::DeleteSingleUse => delete(false),
     };
-    let ttl = match write.ttl_change.try_into().ok()? {
+    let ttl_change = match write.ttl_change.try_into().ok()? {
         pb::TtlChange::Unspecified => TtlChange::Keep,
         pb::TtlChange::Set => TtlChange::Set(write.ttl_ms),
-        pb::TtlChange::Pin => TtlChange::Pin,
-        pb::TtlChange::Unpin => TtlChange::Unpin,
+        pb::TtlChange::Pin => TtlChange::Persist,
+        pb::TtlChange::Unpin => TtlChange::RestoreInitial,
     };
-    let generation = Generation { epoch: write.epoch, renewal: write.renewal };
+    let observed_generation = Generation { epoch_hlc: write.epoch, renewal_count: write.renewal };
     let changes = decode_changes(write.changes?)?;
-    Some((write.key.try_into().ok()?, KeyWrite { action, generation, now_ms: write.now_ms, changes, ttl }))
+    Some((
+        write.key.try_into().ok()?,
+        KeyWrite { action, observed_generation, now_ms: write.now_ms, changes, ttl_change },
+    ))
 }
 
 /// Encodes the changes to a Redis key. Omits what Redis keys never have: counters, and any login fields other
@@ -268,21 +285,21 @@ fn encode_response(response: Result<OwnerResponse, Failure>) -> pb::KeyResponse 
             pb::KeyResponse { records, ..with_outcome(pb::KeyOutcome::Done) }
         }
         Ok(OwnerResponse::ScanPage(ScanResult {
-            names,
-            keys_by_tag,
-            unnamed_keys,
-            expiring_keys,
-            records_examined,
-            cursor,
+            key_names,
+            key_counts_by_logout_rule,
+            unnamed_key_count,
+            expiring_key_count,
+            examined_record_count,
+            next_cursor,
         })) => {
-            let cursor = cursor.map(|key| Bytes::copy_from_slice(&key.0)).unwrap_or_default();
+            let next_cursor = next_cursor.map(|key| Bytes::copy_from_slice(&key.0)).unwrap_or_default();
             let scanned = pb::ScannedKeys {
-                names,
-                keys_by_tag: keys_by_tag.into(),
-                unnamed: unnamed_keys,
-                expiring: expiring_keys,
-                examined: records_examined,
-                last: cursor,
+                names: key_names,
+                keys_by_tag: key_counts_by_logout_rule.into(),
+                unnamed: unnamed_key_count,
+                expiring: expiring_key_count,
+                examined: examined_record_count,
+                last: next_cursor,
             };
             pb::KeyResponse { scanned: Some(scanned), ..with_outcome(pb::KeyOutcome::Done) }
         }
@@ -296,28 +313,29 @@ fn encode_response(response: Result<OwnerResponse, Failure>) -> pb::KeyResponse 
 
 pub(super) fn decode_response(
     response: pb::KeyResponse,
-    expected: ResponseKind,
+    expected: OwnerResponseKind,
 ) -> Result<OwnerResponse, Failure> {
     match (response.outcome(), expected) {
-        (pb::KeyOutcome::Done, ResponseKind::Done) => Ok(OwnerResponse::Done),
-        (pb::KeyOutcome::Done, ResponseKind::Records) => Ok(OwnerResponse::Records(response.records)),
-        (pb::KeyOutcome::Done, ResponseKind::ScanPage) => {
+        (pb::KeyOutcome::Done, OwnerResponseKind::Done) => Ok(OwnerResponse::Done),
+        (pb::KeyOutcome::Done, OwnerResponseKind::Records) => Ok(OwnerResponse::Records(response.records)),
+        (pb::KeyOutcome::Done, OwnerResponseKind::ScanPage) => {
             let pb::ScannedKeys {
-                names,
-                keys_by_tag,
-                unnamed: unnamed_keys,
-                expiring: expiring_keys,
-                examined: records_examined,
+                names: key_names,
+                keys_by_tag: key_counts_by_logout_rule,
+                unnamed: unnamed_key_count,
+                expiring: expiring_key_count,
+                examined: examined_record_count,
                 last,
             } = response.scanned.ok_or_else(malformed_message_error)?;
-            let keys_by_tag = keys_by_tag.try_into().map_err(|_| malformed_message_error())?;
+            let key_counts_by_logout_rule =
+                key_counts_by_logout_rule.try_into().map_err(|_| malformed_message_error())?;
             Ok(OwnerResponse::ScanPage(ScanResult {
-                names,
-                keys_by_tag,
-                unnamed_keys,
-                expiring_keys,
-                records_examined,
-                cursor: decode_key(&last),
+                key_names,
+                key_counts_by_logout_rule,
+                unnamed_key_count,
+                expiring_key_count,
+                examined_record_count,
+                next_cursor: decode_key(&last),
             }))
         }
         (pb::KeyOutcome::NotOwner, _) => Ok(OwnerResponse::NotOwner),

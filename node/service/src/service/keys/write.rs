@@ -8,13 +8,13 @@ use sojourn_model::command::{Command, GenerationCause, KeyAction, KeyWrite};
 use sojourn_model::session::{Dot, Key, Partition};
 use sojourn_model::step::StepError;
 use sojourn_replication::core::{LEASE_DURATION, NEIGHBOR_TIMEOUT};
-use sojourn_replication::{Consistency, RegionView};
+use sojourn_replication::{Consistency, RegionOwnershipView};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
 use super::KeyService;
 use crate::access::Role;
 use crate::audit::Entry;
-use crate::coordinator::KeyPolicy;
+use crate::coordinator::RedisKeyPolicy;
 use crate::service::Permit;
 
 /// Writes that have been applied on this node but not yet acknowledged. The responses to their requests must
@@ -22,30 +22,30 @@ use crate::service::Permit;
 #[derive(Debug, Default)]
 pub struct UnacknowledgedWrites {
     /// The partition and sequence number of each write.
-    writes: Vec<(Partition, u64)>,
+    sequence_numbers: Vec<(Partition, u64)>,
     /// The writes that other replicas must confirm as synced to disk, each with the consistency level that
     /// the namespace's policy requires.
     required_confirmations: Vec<(Partition, Dot, Consistency)>,
     last_log_block: u64,
-    needs_sync: bool,
+    needs_fsync: bool,
     may_have_lost_ownership: bool,
 }
 
 impl UnacknowledgedWrites {
     /// Returns whether no write awaits acknowledgment.
     pub fn is_empty(&self) -> bool {
-        self.writes.is_empty()
+        self.sequence_numbers.is_empty()
     }
 
     fn add(&mut self, partition: Partition, logged: LoggedWrite) {
-        self.writes.push((partition, logged.dot.seq));
-        self.last_log_block = self.last_log_block.max(logged.block);
+        self.sequence_numbers.push((partition, logged.dot.seq));
+        self.last_log_block = self.last_log_block.max(logged.block_number);
     }
 
     /// Sets `may_have_lost_ownership` if the write lease expired so long ago that another node could have
     /// taken over the partition. This happens if the process is paused between the lease check and the write.
     /// Such a write must not be reported as atomic.
-    pub(super) fn check_ownership(&mut self, region: &RegionView, now: Duration) {
+    pub(super) fn detect_lost_ownership(&mut self, region: &RegionOwnershipView, now: Duration) {
         self.may_have_lost_ownership |=
             now > region.write_lease_deadline().saturating_add(NEIGHBOR_TIMEOUT - LEASE_DURATION);
     }
@@ -62,7 +62,7 @@ pub(super) enum ApplyOutcome {
 /// Returns the `Method` label under which a write is counted in the metrics.
 pub(super) fn method_for_write(write: &KeyWrite) -> Method {
     match &write.action {
-        KeyAction::Begin(birth) if birth.succession != GenerationCause::Compaction => Method::Create,
+        KeyAction::StartGeneration(birth) if birth.cause != GenerationCause::Compaction => Method::Create,
         KeyAction::Delete { .. } => Method::Revoke,
         _ if write.changes.is_empty() => Method::Touch,
         _ => Method::Update,
@@ -80,7 +80,7 @@ impl KeyService {
         permit.require_role(Role::App)?;
         let method = match method_for_write(write) {
             Method::Create => {
-                permit.caller().admit_session(permit.namespace(), || {
+                permit.caller().check_session_quota(permit.namespace(), || {
                     let NamespaceUsage { sessions, bytes } =
                         self.coordinator.engine.namespace_usage(permit.namespace());
                     (sessions, bytes)
@@ -106,7 +106,7 @@ impl KeyService {
         &self,
         key: Key,
         command: &Command,
-        policy: &KeyPolicy,
+        policy: &RedisKeyPolicy,
         unacknowledged: &mut UnacknowledgedWrites,
     ) -> Result<ApplyOutcome, Failure> {
         let engine = &self.coordinator.engine;
@@ -117,9 +117,12 @@ impl KeyService {
             level
         };
         let ack = level != Consistency::LocalOne;
-        let options =
-            ExecuteOptions { ack, limits: Some(self.record_limits.clone()), ..ExecuteOptions::default() };
-        let logged = match engine.try_write_key(key, command, &options) {
+        let options = ExecuteOptions {
+            ack,
+            limits: Some(self.engine_record_limits.clone()),
+            ..ExecuteOptions::default()
+        };
+        let logged = match engine.try_write_redis_key(key, command, &options) {
             Ok(Some(logged)) => logged,
             Ok(None) => return Ok(ApplyOutcome::WouldBlock),
             Err(EngineError::Refused(StepError::Revoked)) => return Ok(ApplyOutcome::Superseded),
@@ -128,7 +131,7 @@ impl KeyService {
         let partition = engine.partition(&key);
         unacknowledged.add(partition, logged);
         unacknowledged.required_confirmations.extend(ack.then_some((partition, logged.dot, level)));
-        unacknowledged.needs_sync |= durability == Durability::Synced;
+        unacknowledged.needs_fsync |= durability == Durability::Synced;
         Ok(ApplyOutcome::Written)
     }
 
@@ -154,17 +157,19 @@ impl KeyService {
         let engine = &self.coordinator.engine;
         let deadline = self.default_deadline();
         let is_replicated = sojourn_model::injected_bug!(AckSkipsReplicas)
-            || self.replication.wait_for_region(&unacknowledged.writes).await;
+            || self.replication.wait_until_visible_in_region(&unacknowledged.sequence_numbers).await;
         // If no other replica has the writes in memory, they must at least reach the operating system to
         // survive a process crash.
-        if unacknowledged.needs_sync {
+        if unacknowledged.needs_fsync {
             engine.wait_for_block_sync(unacknowledged.last_log_block).await?;
         } else if !is_replicated {
             engine.wait_for_block_write(unacknowledged.last_log_block).await?;
         }
         if !unacknowledged.required_confirmations.is_empty() {
-            let wait = deadline.wait_budget(&*self.coordinator.env.clock) / 2;
-            let confirm = |(partition, dot, level)| self.replication.wait_acks(partition, dot, level, wait);
+            let wait = deadline.remaining_wait_time(&*self.coordinator.env.clock) / 2;
+            let confirm = |(partition, dot, level)| {
+                self.replication.wait_for_confirmations(partition, dot, level, wait)
+            };
             // Missing confirmations are not an error: the write was applied and continues to replicate, and
             // Redis clients have no concept of partial success.
             futures::future::join_all(unacknowledged.required_confirmations.into_iter().map(confirm)).await;

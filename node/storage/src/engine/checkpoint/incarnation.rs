@@ -3,7 +3,7 @@
 use sojourn_base::env::{Rng, SharedRng};
 
 use crate::engine::error::EngineError;
-use crate::store::keys::{Incarnation, LatestStart, MetaValue};
+use crate::store::keys::{Incarnation, LatestStartupTime, MetaValue};
 use crate::store::{Batch, Store, StoreError};
 
 /// The maximum amount by which the incarnation (the node's restart counter) increases at startup. The actual
@@ -14,9 +14,9 @@ const INCARNATION_STEP_MAX: u32 = 1 << 14;
 /// since the Unix epoch, or 0 if there was none. This function does not sync, because `advance_incarnation`
 /// does so right after it.
 pub(super) fn record_startup_time(store: &dyn Store, now_ms: u64) -> Result<u64, StoreError> {
-    let latest_ms = LatestStart::get(store)?.map_or(0, |latest| latest.0);
+    let latest_ms = LatestStartupTime::get(store)?.map_or(0, |latest| latest.0);
     let mut batch = Batch::default();
-    LatestStart(now_ms.max(latest_ms)).put(&mut batch);
+    LatestStartupTime(now_ms.max(latest_ms)).put(&mut batch);
     store.apply(batch)?;
     Ok(latest_ms)
 }

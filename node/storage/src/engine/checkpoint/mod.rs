@@ -7,8 +7,8 @@
 //! At startup, `open` loads the last checkpoint and replays the log after it.
 
 mod incarnation;
+mod metadata_rebuild;
 mod open;
-mod rebuild;
 mod records;
 mod replay;
 pub(super) mod rollback;
@@ -21,7 +21,7 @@ use sojourn_model::session::Partition;
 
 use crate::engine::error::EngineError;
 use crate::engine::partition::{CheckpointSnapshot, PartitionState};
-use crate::engine::shared::{PartitionCell, Shared};
+use crate::engine::shared::{EngineShared, PartitionCell};
 
 /// The maximum number of checkpoint intervals for which a checkpoint is postponed, regardless of how little
 /// the log has grown.
@@ -29,44 +29,44 @@ const POSTPONED_INTERVALS_MAX: u32 = 12;
 
 /// A postponed checkpoint runs once the log has grown by this multiple of the changed records' size. The
 /// factor reflects that writing a byte to the database takes several times as long as writing it to the log.
-const LOG_GROWTH_FACTOR: u64 = 4;
+const LOG_GROWTH_TO_DIRTY_BYTES_RATIO: u64 = 4;
 
 /// The approximate number of groups into which a checkpoint divides the partitions. The groups are
 /// snapshotted and written one at a time.
 ///
 /// More groups cost more log syncs, one per group. Fewer groups cost more memory, because a record that
 /// changes between its snapshot and its write is in memory twice.
-const CHECKPOINT_GROUP_COUNT: usize = 32;
-const GROUP_BYTES_MIN: usize = 4 << 20;
+const PARTITION_GROUPS_PER_CHECKPOINT: usize = 32;
+const PARTITION_GROUP_DIRTY_BYTES_MIN: usize = 4 << 20;
 
 /// Tracks log growth and elapsed intervals since the last checkpoint, to decide when to run the next one.
 #[derive(Default)]
 pub(super) struct CheckpointPacing {
-    log_bytes_at_checkpoint: u64,
+    log_bytes_at_last_checkpoint: u64,
     /// The total bytes written to the log, as of the end of the previous checkpoint interval.
     log_bytes_at_last_interval: u64,
-    elapsed_intervals: u32,
+    intervals_since_checkpoint: u32,
 }
 
-impl Shared {
+impl EngineShared {
     /// Returns whether to run a checkpoint now instead of postponing it. Call this once after each checkpoint
     /// interval.
     ///
     /// A checkpoint is postponed while it would write much data compared with the log's growth. Otherwise, a
     /// 20-byte change to each of many large sessions would rewrite all of them in every interval.
     pub(super) fn should_checkpoint(&self, pacing: &mut CheckpointPacing) -> bool {
-        let written_bytes = self.log.written_bytes();
+        let written_bytes = self.log.bytes_written_since_startup();
         let is_idle =
             written_bytes == std::mem::replace(&mut pacing.log_bytes_at_last_interval, written_bytes);
-        pacing.elapsed_intervals += 1;
-        let logged_bytes = written_bytes.saturating_sub(pacing.log_bytes_at_checkpoint);
+        pacing.intervals_since_checkpoint += 1;
+        let logged_bytes = written_bytes.saturating_sub(pacing.log_bytes_at_last_checkpoint);
         let dirty_bytes = self.dirty_bytes.load(Ordering::Relaxed) as u64;
         // This limits the log replay after a crash to this many bytes, plus the writes of one interval.
         let replayed_bytes_max = self.config.log_disk_bytes_max / 2;
         is_idle
-            || pacing.elapsed_intervals >= POSTPONED_INTERVALS_MAX
-            || logged_bytes >= dirty_bytes.saturating_mul(LOG_GROWTH_FACTOR).min(replayed_bytes_max)
-            || self.log.is_too_large()
+            || pacing.intervals_since_checkpoint >= POSTPONED_INTERVALS_MAX
+            || logged_bytes >= dirty_bytes.saturating_mul(LOG_GROWTH_TO_DIRTY_BYTES_RATIO).min(replayed_bytes_max)
+            || self.log.exceeds_disk_limit()
             // Only a checkpoint makes unlogged writes durable, and a node that hands over a partition relies
             // on that.
             || self.partition_cells.iter().any(|cell| cell.state.lock().has_unlogged_writes())
@@ -75,37 +75,40 @@ impl Shared {
     /// Returns a fresh `CheckpointPacing`, which measures log growth and elapsed intervals from now on. Call
     /// this when a checkpoint starts.
     pub(super) fn new_checkpoint_pacing(&self) -> CheckpointPacing {
-        let written_bytes = self.log.written_bytes();
+        let written_bytes = self.log.bytes_written_since_startup();
         CheckpointPacing {
-            log_bytes_at_checkpoint: written_bytes,
+            log_bytes_at_last_checkpoint: written_bytes,
             log_bytes_at_last_interval: written_bytes,
-            elapsed_intervals: 0,
+            intervals_since_checkpoint: 0,
         }
     }
 
     /// Writes all changed records to the store and syncs it. Then deletes the log blocks that are no longer
     /// needed.
-    pub(super) async fn checkpoint(self: &Arc<Self>) -> Result<(), EngineError> {
-        let _one_at_a_time = self.checkpoint_lock.lock().await;
+    pub(super) async fn run_checkpoint(self: &Arc<Self>) -> Result<(), EngineError> {
+        let _checkpoint_guard = self.checkpoint_lock.lock().await;
         sojourn_base::debug!("starting a checkpoint");
-        let group_bytes =
-            (self.dirty_bytes.load(Ordering::Relaxed) / CHECKPOINT_GROUP_COUNT).max(GROUP_BYTES_MIN);
+        let group_bytes = (self.dirty_bytes.load(Ordering::Relaxed) / PARTITION_GROUPS_PER_CHECKPOINT)
+            .max(PARTITION_GROUP_DIRTY_BYTES_MIN);
         let mut partitions = (0..).map(Partition).zip(&self.partition_cells);
         let mut written_cells = Vec::new();
-        while let Some(group) = self.snapshot_next_group(&mut partitions, group_bytes) {
+        while let Some(group) = self.snapshot_next_partition_group(&mut partitions, group_bytes) {
             // Sync the log first. If records survived a crash without their log entries, this node could not
             // send those writes to peers as entries. The log and the database are separate files, so only a
             // sync orders their writes.
-            if let Some(block) = self.log.newest_block() {
+            if let Some(block) = self.log.newest_block_number() {
                 self.log.wait_until_synced(block).await?;
             }
             for (partition, cell, snapshot) in group {
                 let deltas = self
-                    .run_store_operation(move |shared| shared.write_snapshot(partition, snapshot))
+                    .run_store_operation(move |shared| shared.write_partition_snapshot(partition, snapshot))
                     .await?;
-                assert!(deltas.is_consistent, "a record merged with its delta differs from the session");
-                self.with_partition(cell, |state| state.finish_checkpoint(deltas.records));
-                self.checkpoint_progress.notify_waiters();
+                assert!(
+                    deltas.passed_verification,
+                    "a record merged with its delta differs from the session"
+                );
+                self.with_partition_lock(cell, |state| state.finish_checkpoint(deltas.fields_by_record));
+                self.checkpoint_progress_notify.notify_waiters();
                 written_cells.push(cell);
             }
         }
@@ -114,15 +117,15 @@ impl Shared {
             self.run_store_operation(|shared| shared.store.sync()).await?;
             written_cells
                 .iter()
-                .for_each(|cell| self.with_partition(cell, PartitionState::on_checkpoint_synced));
-            self.checkpoint_progress.notify_waiters();
+                .for_each(|cell| self.with_partition_lock(cell, PartitionState::on_checkpoint_synced));
+            self.checkpoint_progress_notify.notify_waiters();
         }
         self.truncate_log().await
     }
 
     /// Takes partitions from `partitions` and snapshots their changed records, until the changes total at
     /// least `group_bytes`. Returns `None` if no remaining partition has changes.
-    fn snapshot_next_group<'c>(
+    fn snapshot_next_partition_group<'c>(
         &self,
         partitions: impl Iterator<Item = (Partition, &'c PartitionCell)>,
         group_bytes: usize,
@@ -131,7 +134,7 @@ impl Shared {
         let mut group = Vec::new();
         let mut bytes = 0;
         for (partition, cell) in partitions {
-            let snapshot = self.with_partition(cell, |state| {
+            let snapshot = self.with_partition_lock(cell, |state| {
                 bytes += state.cached_and_dirty_bytes().1;
                 state.start_checkpoint(now, self.config.base_bytes_min)
             });
@@ -147,21 +150,21 @@ impl Shared {
     /// Deletes the oldest log blocks if the log exceeds its size limit. Keeps the blocks that crash recovery
     /// would need.
     pub(super) async fn truncate_log_if_too_large(self: &Arc<Self>) -> Result<(), EngineError> {
-        if !self.log.is_too_large() {
+        if !self.log.exceeds_disk_limit() {
             return Ok(());
         }
-        let _beside_no_checkpoint = self.checkpoint_lock.lock().await;
+        let _checkpoint_guard = self.checkpoint_lock.lock().await;
         self.truncate_log().await
     }
 
     async fn truncate_log(self: &Arc<Self>) -> Result<(), EngineError> {
         // Read this before inspecting the partitions. Entries that are appended in the meantime go into this
         // block or later ones, which are kept.
-        let newest = self.log.newest_block().unwrap_or_default();
+        let newest = self.log.newest_block_number().unwrap_or_default();
         let oldest_needed = self
             .partition_cells
             .iter()
-            .filter_map(|cell| cell.state.lock().oldest_needed_block())
+            .filter_map(|cell| cell.state.lock().oldest_block_needed_for_recovery())
             .fold(newest, u64::min);
         let oldest_remaining = self
             .run_store_operation(move |shared| shared.log.truncate(&*shared.store, oldest_needed))
@@ -169,7 +172,7 @@ impl Shared {
         if let Some(oldest_remaining) = oldest_remaining {
             self.partition_cells
                 .iter()
-                .for_each(|cell| cell.state.lock().log_index.remove_before_block(oldest_remaining));
+                .for_each(|cell| cell.state.lock().log_index.remove_entries_before_block(oldest_remaining));
         }
         Ok(())
     }

@@ -6,19 +6,19 @@ use sojourn_model::session::Session;
 use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
 use crate::engine::log::{LogEntry, read_block};
-use crate::engine::partition::{LoadedRecord, Lookup, PartitionState};
-use crate::engine::remote::merge::{MergeOutcome, RecordChange};
-use crate::engine::shared::{PartitionCell, Shared};
+use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
+use crate::engine::remote::merge::{MergeOutcome, PendingRecordChange};
+use crate::engine::shared::{EngineShared, PartitionCell};
 use crate::store::StoreError;
 
-impl Shared {
+impl EngineShared {
     /// Replays the log blocks whose numbers are in `blocks`, which restores the writes that were logged after
     /// the last checkpoint.
     pub(super) fn replay_log(&self, blocks: impl Iterator<Item = u64>) -> Result<(), EngineError> {
         for number in blocks {
             let Some(block) = read_block(&*self.store, number)? else { continue };
             for entry in block.entries() {
-                let (_, cell) = self.cell_for_key(&entry.key)?;
+                let (_, cell) = self.partition_cell_for_key(&entry.record_key)?;
                 self.replay_entry(cell, &entry.to_entry(), number)?;
             }
         }
@@ -26,21 +26,21 @@ impl Shared {
     }
 
     fn replay_entry(&self, cell: &PartitionCell, entry: &LogEntry, block: u64) -> Result<(), EngineError> {
-        self.with_partition(cell, |state| {
+        self.with_partition_lock(cell, |state| {
             // Skip entries from before the partition was released. They are only waiting to be deleted.
             if state.mark_block_if_obsolete(block) {
                 return Ok(());
             }
             // Index the entry even if the checkpoint includes it, because peers may still need it for
             // catch-up.
-            state.log_index.add(entry.dot(), block);
+            state.log_index.add_entry(entry.dot(), block);
             // A checkpoint writes the version vector and the records atomically, so the records already
             // contain every entry that the vector covers.
-            if state.vectors.contains(entry.dot()) {
+            if state.received_dots.contains(entry.dot()) {
                 return Ok(());
             }
-            state.vectors.add(entry.dot());
-            state.record_logged_block(block);
+            state.received_dots.add(entry.dot());
+            state.retain_block_until_checkpoint(block);
             let fragment = Session::decode(&entry.fragment, &self.decode_limits).map_err(|error| {
                 StoreError::Corrupt { place: format!("log block {block}"), detail: error.to_string() }
             })?;
@@ -48,15 +48,15 @@ impl Shared {
                 return Ok(());
             }
             if let Some(patch) = self.build_merge_patch(state, &entry.key, &fragment) {
-                self.apply_patch(state, entry.key, patch, &fragment);
+                self.apply_merge_patch(state, entry.key, patch, &fragment);
                 return Ok(());
             }
-            let old_state = self.load_current_state(state, entry)?;
-            match self.merge_encoded(old_state, fragment) {
-                Ok(MergeOutcome::Changed(RecordChange {
+            let old_state = self.load_record_for_entry(state, entry)?;
+            match self.merge_into_encoded_record(old_state, fragment) {
+                Ok(MergeOutcome::Changed(PendingRecordChange {
                     old_state,
                     new_state: merged,
-                    is_partial,
+                    is_new_state_partial,
                     change_scope,
                     ..
                 })) => {
@@ -64,13 +64,13 @@ impl Shared {
                         entry.key,
                         old_state.as_ref(),
                         Some(merged),
-                        is_partial,
+                        is_new_state_partial,
                         change_scope,
                     );
                     Ok(())
                 }
                 Ok(
-                    MergeOutcome::Unchanged | MergeOutcome::PastRetention | MergeOutcome::CacheMiss { .. },
+                    MergeOutcome::Unchanged | MergeOutcome::RetentionExpired | MergeOutcome::CacheMiss { .. },
                 ) => Ok(()),
                 Err(error) => Err(corrupt_record_error(error)),
             }
@@ -79,19 +79,23 @@ impl Shared {
 
     /// Returns the current state of the record that `entry` changes, and loads it from the store if
     /// necessary. Blocks on disk I/O.
-    fn load_current_state(
+    fn load_record_for_entry(
         &self,
         state: &mut PartitionState,
         entry: &LogEntry,
     ) -> Result<Option<Bytes>, StoreError> {
         let mut loaded = None;
         loop {
-            match state.look_up(&entry.key, loaded.as_ref()) {
-                Lookup::Found(held) => return Ok(Some(held)),
-                Lookup::Absent | Lookup::Quarantined => return Ok(None),
-                Lookup::CacheMiss { evictions } => {
-                    let stored = self.read_stored_record(entry.key)?;
-                    loaded = Some(LoadedRecord { key: entry.key, stored, evictions });
+            match state.look_up_record(&entry.key, loaded.as_ref()) {
+                CacheLookup::Found(record) => return Ok(Some(record)),
+                CacheLookup::Absent | CacheLookup::Quarantined => return Ok(None),
+                CacheLookup::CacheMiss { eviction_count } => {
+                    let read_outcome = self.read_stored_record(entry.key)?;
+                    loaded = Some(LoadedRecord {
+                        key: entry.key,
+                        read_outcome,
+                        eviction_count_before_read: eviction_count,
+                    });
                 }
             }
         }

@@ -15,7 +15,7 @@ pub struct DiskWatermark {
     /// The incarnation (restart counter) of the node's most recent startup on this disk.
     pub incarnation: u32,
     /// The number of the first log block that is not yet synced. All earlier blocks are synced.
-    pub synced_block: u64,
+    pub first_unsynced_block: u64,
 }
 
 /// The action that a node must take after it has started from an old disk snapshot. The variants are ordered
@@ -23,35 +23,39 @@ pub struct DiskWatermark {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RollbackAction {
     /// Fetch the missing writes from peers, as after any other downtime.
-    CatchUp,
+    CatchUpFromPeers,
     /// Restart with a higher incarnation (restart counter). The node already used the current incarnation, or
     /// a higher one, after the snapshot was taken. Peers may therefore no longer accept writes under it.
-    Restart {
+    RestartWithHigherIncarnation {
         /// The node's incarnation (restart counter) as its peers remember it. The next startup must use a
         /// higher one.
         known_incarnation: u32,
     },
     /// Stop permanently. The snapshot is older than the tombstone retention period, so it could resurrect
     /// deleted keys whose tombstones the peers have already removed.
-    Outdated,
+    StopPermanently,
 }
 
 /// Detects that the node was started from an old disk snapshot. Stores the disk's state at startup, and the
 /// action that a detected rollback requires.
-pub(in crate::engine) struct RollbackDetector {
+pub(in crate::engine) struct DiskRollbackDetector {
     startup_watermark: DiskWatermark,
     /// Whether, at startup, the disk's newest timestamp was older than the tombstone retention period.
-    is_outdated: bool,
-    rollback: watch::Sender<Option<RollbackAction>>,
+    is_disk_older_than_retention: bool,
+    required_action_sender: watch::Sender<Option<RollbackAction>>,
 }
 
-impl RollbackDetector {
+impl DiskRollbackDetector {
     pub(super) fn new(
         startup_watermark: DiskWatermark,
-        is_outdated: bool,
+        is_disk_older_than_retention: bool,
         rollback: Option<RollbackAction>,
     ) -> Self {
-        Self { startup_watermark, is_outdated, rollback: watch::Sender::new(rollback) }
+        Self {
+            startup_watermark,
+            is_disk_older_than_retention,
+            required_action_sender: watch::Sender::new(rollback),
+        }
     }
 }
 
@@ -65,7 +69,7 @@ const OUTDATED_SNAPSHOT_MESSAGE: &str = "it was restored from a snapshot that is
 ///
 /// Without the marker, the rollback would go unnoticed after the restart, because peers now remember the
 /// restored disk's state.
-pub(super) fn take_stored_rollback(store: &dyn Store) -> Result<Option<RollbackAction>, StoreError> {
+pub(super) fn take_rollback_marker(store: &dyn Store) -> Result<Option<RollbackAction>, StoreError> {
     let Some(RestoredSnapshot { is_outdated }) = RestoredSnapshot::get(store)? else { return Ok(None) };
     if is_outdated {
         return Err(outdated_snapshot_error());
@@ -73,7 +77,7 @@ pub(super) fn take_stored_rollback(store: &dyn Store) -> Result<Option<RollbackA
     let mut batch = Batch::default();
     batch.remove(Tree::Meta, MetaKey::RestoredSnapshot.encode());
     store.apply(batch)?;
-    Ok(Some(RollbackAction::CatchUp))
+    Ok(Some(RollbackAction::CatchUpFromPeers))
 }
 
 fn outdated_snapshot_error() -> StoreError {
@@ -85,36 +89,41 @@ impl Engine {
     /// from an old snapshot.
     #[must_use]
     pub fn disk_watermark(&self) -> DiskWatermark {
-        DiskWatermark { incarnation: self.shared.incarnation, synced_block: self.shared.log.synced_below() }
+        DiskWatermark {
+            incarnation: self.shared.incarnation,
+            first_unsynced_block: self.shared.log.first_unsynced_block(),
+        }
     }
 
     /// Checks whether this node was started from an old disk snapshot. `remembered` is the disk's high-water
     /// mark as a peer saw it before this startup. If the disk was behind that mark at startup,
     /// [`Self::subscribe_disk_rollbacks`] reports a rollback.
-    pub fn check_for_rollback(&self, remembered: DiskWatermark) {
+    pub fn check_for_disk_rollback(&self, remembered: DiskWatermark) {
         let detector = &self.shared.rollback_detector;
         if remembered.incarnation <= detector.startup_watermark.incarnation
-            && remembered.synced_block <= detector.startup_watermark.synced_block
+            && remembered.first_unsynced_block <= detector.startup_watermark.first_unsynced_block
         {
             return;
         }
-        let detected = Some(if detector.is_outdated {
-            RollbackAction::Outdated
+        let detected = Some(if detector.is_disk_older_than_retention {
+            RollbackAction::StopPermanently
         } else if remembered.incarnation >= self.shared.incarnation {
-            RollbackAction::Restart { known_incarnation: remembered.incarnation }
+            RollbackAction::RestartWithHigherIncarnation { known_incarnation: remembered.incarnation }
         } else {
-            RollbackAction::CatchUp
+            RollbackAction::CatchUpFromPeers
         });
         // Peers can remember different marks. Keep the most severe action, and notify subscribers only when
         // it escalates.
-        detector.rollback.send_if_modified(|known| std::mem::replace(known, detected.max(*known)) < detected);
+        detector
+            .required_action_sender
+            .send_if_modified(|known| std::mem::replace(known, detected.max(*known)) < detected);
     }
 
     /// Subscribes to rollback detection. The value is `Some` once this node is known to have started from an
     /// old disk snapshot.
     #[must_use]
-    pub fn subscribe_rollbacks(&self) -> watch::Receiver<Option<RollbackAction>> {
-        self.shared.rollback_detector.rollback.subscribe()
+    pub fn subscribe_disk_rollbacks(&self) -> watch::Receiver<Option<RollbackAction>> {
+        self.shared.rollback_detector.required_action_sender.subscribe()
     }
 
     /// Records on disk that this node was started from an old snapshot, so that the next startup knows it.
@@ -123,14 +132,16 @@ impl Engine {
     /// # Errors
     /// Fails if the disk fails. For [`RollbackAction::StopPermanently`], it always returns the error with
     /// which every later startup will also fail.
-    pub async fn store_rollback(&self, rollback: RollbackAction) -> Result<(), EngineError> {
+    pub async fn persist_rollback_marker(&self, rollback: RollbackAction) -> Result<(), EngineError> {
         let mut batch = Batch::default();
         match rollback {
-            RollbackAction::CatchUp => return Ok(()),
-            RollbackAction::Restart { known_incarnation } => Incarnation(known_incarnation).put(&mut batch),
-            RollbackAction::Outdated => {}
+            RollbackAction::CatchUpFromPeers => return Ok(()),
+            RollbackAction::RestartWithHigherIncarnation { known_incarnation } => {
+                Incarnation(known_incarnation).put(&mut batch)
+            }
+            RollbackAction::StopPermanently => {}
         }
-        let is_outdated = rollback == RollbackAction::Outdated;
+        let is_outdated = rollback == RollbackAction::StopPermanently;
         RestoredSnapshot { is_outdated }.put(&mut batch);
         let stored = self.shared.run_store_operation(move |shared| {
             shared.store.apply(batch)?;

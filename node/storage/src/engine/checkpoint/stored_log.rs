@@ -11,27 +11,33 @@ use crate::store::{Batch, Store, StoreError, Tree};
 const BLOCKS_PER_PAGE: usize = 32;
 
 /// A summary of the log that was found on disk at startup.
-pub(super) struct StoredLog {
+pub(super) struct StoredLogSummary {
     /// The size of each readable block in bytes, by block number.
     pub(super) block_sizes: BTreeMap<u64, u64>,
     /// The number to assign to the next block.
-    pub(super) next_block: u64,
+    pub(super) next_block_number: u64,
     /// The highest timestamp in any block header.
-    pub(super) highest_hlc: u64,
+    pub(super) highest_timestamp: u64,
 }
 
-impl StoredLog {
+impl StoredLogSummary {
     /// Reads every log block from the store, and deletes the corrupt ones.
     ///
     /// A last block that a crash left partly written is safe to delete, because none of its writes was
     /// acknowledged as synced. Peers resend the entries of any other corrupt block.
-    pub(super) fn read(store: &dyn Store) -> Result<Self, StoreError> {
-        let mut log = Self { block_sizes: BTreeMap::new(), next_block: 1, highest_hlc: 0 };
+    pub(super) fn scan_and_delete_corrupt_blocks(store: &dyn Store) -> Result<Self, StoreError> {
+        let mut log = Self { block_sizes: BTreeMap::new(), next_block_number: 1, highest_timestamp: 0 };
         let mut removals = Batch::default();
         loop {
-            let range = BlockKey::range(log.next_block, u64::MAX);
+            let range = BlockKey::range(log.next_block_number, u64::MAX);
             let range = (&*range.from, &*range.to);
-            let page = salvage::scan(store, Tree::Log, range, BlockKey::BYTES, BLOCKS_PER_PAGE)?;
+            let page = salvage::scan_tolerating_corruption(
+                store,
+                Tree::Log,
+                range,
+                BlockKey::ENCODED_BYTES,
+                BLOCKS_PER_PAGE,
+            )?;
             let is_last = page.len() < BLOCKS_PER_PAGE;
             for (store_key, bytes) in page {
                 let BlockKey(number) = BlockKey::decode(&store_key)?;
@@ -42,7 +48,7 @@ impl StoredLog {
                 };
                 match bytes.ok_or_else(unreadable).and_then(|bytes| decode_block(number, bytes)) {
                     Ok(block) => {
-                        log.highest_hlc = log.highest_hlc.max(block.highest_hlc);
+                        log.highest_timestamp = log.highest_timestamp.max(block.highest_timestamp);
                         log.block_sizes.insert(number, size);
                     }
                     Err(error) => {
@@ -55,7 +61,7 @@ impl StoredLog {
                 }
                 // Advance past corrupt blocks too, so that the scan makes progress and this run does not
                 // reuse their numbers.
-                log.next_block = number + 1;
+                log.next_block_number = number + 1;
             }
             if is_last {
                 break;

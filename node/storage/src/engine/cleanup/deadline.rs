@@ -5,18 +5,19 @@
 
 use sojourn_model::session::Session;
 
-use crate::engine::shared::Shared;
+use crate::engine::shared::EngineShared;
 
-impl Shared {
+impl EngineShared {
     /// Returns whether the session's retention period has ended on all nodes, so that its record can be
     /// deleted. Deletion is irreversible, so this returns `false` while this node's clock is unverified.
-    pub(in crate::engine) fn is_removable(&self, session: &Session, now_ms: u64) -> bool {
-        self.has_passed_on_all_nodes(session.retained_until_ms(), now_ms) && self.removal_wall_ms().is_some()
+    pub(in crate::engine) fn can_delete_record(&self, session: &Session, now_ms: u64) -> bool {
+        self.has_deadline_passed_on_all_nodes(session.retained_until_ms(), now_ms)
+            && self.wall_ms_for_deletion().is_some()
     }
 
     /// Returns whether `deadline_ms` has passed on every node's clock, allowing for the maximum clock offset
     /// and a safety margin.
-    pub(super) fn has_passed_on_all_nodes(&self, deadline_ms: u64, now_ms: u64) -> bool {
+    pub(super) fn has_deadline_passed_on_all_nodes(&self, deadline_ms: u64, now_ms: u64) -> bool {
         if sojourn_model::injected_bug!(RemovalHasNoMargin) {
             return now_ms > deadline_ms;
         }

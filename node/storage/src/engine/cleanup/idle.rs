@@ -22,14 +22,14 @@ use crate::engine::Engine;
 use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
 use crate::engine::feeds::KeyFeed;
-use crate::engine::shared::Shared;
+use crate::engine::shared::EngineShared;
 use crate::engine::write::ExecuteOptions;
 
 impl Engine {
     /// Subscribes to the keys of sessions that have exceeded their idle timeout according to this replica.
     #[must_use]
-    pub fn subscribe_idle_keys(&self) -> KeyFeed {
-        KeyFeed::new(Arc::clone(&self.shared.idle_keys))
+    pub fn subscribe_idle_session_keys(&self) -> KeyFeed {
+        KeyFeed::new(Arc::clone(&self.shared.idle_session_queue))
     }
 
     /// Returns a session's encoded metadata, which is its state without the content. This also works if this
@@ -43,11 +43,11 @@ impl Engine {
     /// Returns the same errors as [`Engine::read`].
     pub async fn read_session_metadata(&self, key: Key) -> Result<Option<Bytes>, EngineError> {
         let Some(record) = self.read(key).await? else { return Ok(None) };
-        let mut head = self.shared.decode_session_metadata(&record.state)?;
-        if head.idle_timeout_ms() > head.birth.idle_timeout_ms {
-            head.complete &= self.shared.idle_since_ms(&head).is_some();
+        let mut metadata = self.shared.decode_session_metadata(&record.state)?;
+        if metadata.idle_timeout_ms() > metadata.birth.idle_timeout_ms {
+            metadata.complete &= self.shared.idle_since_ms(&metadata).is_some();
         }
-        Ok(Some(head.encode()))
+        Ok(Some(metadata.encode()))
     }
 
     /// Drops a session's content if every replica agrees that the session has exceeded its idle timeout.
@@ -57,7 +57,11 @@ impl Engine {
     /// # Errors
     /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if any metadata is
     /// malformed, and otherwise the same errors as [`Engine::execute`].
-    pub async fn lapse_if_idle(&self, key: Key, heads: &[Bytes]) -> Result<bool, EngineError> {
+    pub async fn expire_session_if_idle(
+        &self,
+        key: Key,
+        peer_metadata: &[Bytes],
+    ) -> Result<bool, EngineError> {
         let shared = &self.shared;
         let Some(record) = self.read(key).await? else { return Ok(false) };
         let mut merged = shared.decode_session_metadata(&record.state)?;
@@ -66,7 +70,7 @@ impl Engine {
         // merged metadata looks idle.
         let is_certainly_idle = |head: &Session| head.complete && shared.idle_since_ms(head).is_some();
         let mut is_idle_everywhere = is_certainly_idle(&merged);
-        for head in heads {
+        for head in peer_metadata {
             let head = Session::decode(head, &shared.decode_limits)
                 .map_err(|error| EngineError::invalid_argument("head", error.to_string()))?;
             is_idle_everywhere &= is_certainly_idle(&head);
@@ -77,12 +81,12 @@ impl Engine {
         };
         let command = Command::Lapse { last_seen_ms };
         let has_ended = self.execute(key, command, &ExecuteOptions::default()).await?.dot.is_some();
-        shared.counters.lapsed_sessions.fetch_add(u64::from(has_ended), Ordering::Relaxed);
+        shared.event_counters.idle_timed_out_sessions.fetch_add(u64::from(has_ended), Ordering::Relaxed);
         Ok(has_ended)
     }
 }
 
-impl Shared {
+impl EngineShared {
     fn decode_session_metadata(&self, state: &Bytes) -> Result<Session, EngineError> {
         Ok(SessionView::open(state, &self.decode_limits).map_err(corrupt_record_error)?.without_content())
     }
@@ -91,17 +95,17 @@ impl Shared {
     /// if the session is still valid, if its content was already dropped, or if this node's clock is
     /// unverified.
     fn idle_since_ms(&self, session: &Session) -> Option<u64> {
-        let now_ms = self.removal_wall_ms()?;
+        let now_ms = self.wall_ms_for_deletion()?;
         let body = session.body().filter(|_| !session.has_ended())?;
-        self.has_passed_on_all_nodes(session.expires_at_ms(), now_ms).then_some(body.last_seen_ms)
+        self.has_deadline_passed_on_all_nodes(session.expires_at_ms(), now_ms).then_some(body.last_seen_ms)
     }
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `subscribe_idle_keys`")]
+    #[deprecated(note = "renamed to `subscribe_idle_session_keys`")]
     #[doc(hidden)]
     pub fn idle_keys(&self) -> KeyFeed {
-        self.subscribe_idle_keys()
+        self.subscribe_idle_session_keys()
     }
 
     #[deprecated(note = "renamed to `read_session_metadata`")]
@@ -110,9 +114,9 @@ impl Engine {
         self.read_session_metadata(key).await
     }
 
-    #[deprecated(note = "renamed to `lapse_if_idle`")]
+    #[deprecated(note = "renamed to `expire_session_if_idle`")]
     #[doc(hidden)]
     pub async fn lapse(&self, key: Key, heads: &[Bytes]) -> Result<bool, EngineError> {
-        self.lapse_if_idle(key, heads).await
+        self.expire_session_if_idle(key, heads).await
     }
 }

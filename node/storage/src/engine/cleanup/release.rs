@@ -32,17 +32,17 @@ use crate::engine::Engine;
 use crate::engine::disk::salvage;
 use crate::engine::error::EngineError;
 use crate::engine::namespace_usage::UsageByNamespace;
-use crate::engine::partition::idempotency::IdempotencyWindow;
+use crate::engine::partition::idempotency::IdempotencyCache;
 use crate::engine::partition::metadata;
-use crate::engine::shared::{PartitionCell, Shared};
+use crate::engine::shared::{EngineShared, PartitionCell};
 use crate::store::keys::{PartitionKey, RecordKey, StoreKey};
 use crate::store::{Batch, StoreError, Tree};
 
 /// The maximum number of records that one batch deletes.
-const DELETES_PER_BATCH: usize = 256;
+const RECORD_DELETES_PER_BATCH_MAX: usize = 256;
 
 /// The pause between two deletion batches, so that other work can use the disk.
-const PAUSE_BETWEEN_BATCHES: Duration = Duration::from_millis(5);
+const PAUSE_BETWEEN_DELETE_BATCHES: Duration = Duration::from_millis(5);
 
 impl Engine {
     /// Returns whether this node stores any data for `partition`. Data that is only waiting to be deleted,
@@ -55,40 +55,49 @@ impl Engine {
     /// Estimates the total size of a partition's records in bytes. Returns `None` if too few records are
     /// cached for an estimate.
     #[must_use]
-    pub fn estimated_record_bytes(&self, partition: Partition) -> Option<u64> {
-        self.shared.partition_cell(partition)?.state.lock().estimated_record_bytes()
+    pub fn estimated_partition_bytes(&self, partition: Partition) -> Option<u64> {
+        self.shared.partition_cell(partition)?.state.lock().estimated_total_record_bytes()
     }
 
     /// Discards partitions that have moved to other nodes. Drops them from memory immediately, and deletes
     /// their data from disk in the background.
-    pub fn release(&self, partitions: Vec<Partition>) {
+    pub fn release_partitions(&self, partitions: Vec<Partition>) {
         let shared = &self.shared;
         for partition in &partitions {
             let Some(cell) = shared.partition_cell(*partition) else { continue };
-            shared.with_partition(cell, |state| {
+            shared.with_partition_lock(cell, |state| {
                 // The partition's entries are appended under this same lock, so they are all in blocks before
                 // `before_block`.
                 let before_block = shared.log.start_new_block();
-                state.release(shared.origin(), before_block, shared.new_idempotency_window());
+                state.reset_after_release(
+                    shared.local_origin(),
+                    before_block,
+                    shared.new_idempotency_window(),
+                );
             });
-            shared.usage_tracker.lock().record_sweep(*partition, UsageByNamespace::new());
-            shared.ended_cache.remove_partition(*partition, shared.config.partition_count);
-            cell.vector_advanced.notify_waiters();
+            shared.namespace_usage_tracker.lock().set_partition_usage(*partition, UsageByNamespace::new());
+            shared.ended_session_cache.remove_partition(*partition, shared.config.partition_count);
+            cell.vector_advanced_notify.notify_waiters();
         }
-        shared.notify_unlogged_advance();
+        shared.notify_out_of_band_vector_change();
         sojourn_base::info!(
             partitions = partitions.len(),
             "released partitions that have moved to other nodes"
         );
-        shared
-            .spawn_worker("engine released partitions", run_release_cleanup(Arc::clone(shared), partitions));
+        shared.spawn_worker(
+            "engine released partitions",
+            run_released_partition_cleanup(Arc::clone(shared), partitions),
+        );
     }
 }
 
 /// Deletes the data of partitions that have moved to other nodes from disk, and logs the result. After a
 /// failure, the deletion resumes at the next startup.
-pub(in crate::engine) async fn run_release_cleanup(shared: Arc<Shared>, partitions: Vec<Partition>) {
-    match shared.delete_released_data(&partitions).await {
+pub(in crate::engine) async fn run_released_partition_cleanup(
+    shared: Arc<EngineShared>,
+    partitions: Vec<Partition>,
+) {
+    match shared.delete_released_partition_data(&partitions).await {
         Ok(()) => {
             sojourn_base::info!(
                 partitions = partitions.len(),
@@ -101,9 +110,9 @@ pub(in crate::engine) async fn run_release_cleanup(shared: Arc<Shared>, partitio
     }
 }
 
-impl Shared {
-    fn new_idempotency_window(&self) -> IdempotencyWindow {
-        IdempotencyWindow::new(self.config.idempotency_items_max, self.config.idempotency_window_ms)
+impl EngineShared {
+    fn new_idempotency_window(&self) -> IdempotencyCache {
+        IdempotencyCache::new(self.config.idempotency_items_max, self.config.idempotency_window_ms)
     }
 
     /// Returns the partitions that have moved to other nodes, but still have data on this node's disk.
@@ -114,22 +123,25 @@ impl Shared {
         cells.filter(needs_cleanup).map(|(partition, _)| partition).collect()
     }
 
-    async fn delete_released_data(self: &Arc<Self>, partitions: &[Partition]) -> Result<(), EngineError> {
+    async fn delete_released_partition_data(
+        self: &Arc<Self>,
+        partitions: &[Partition],
+    ) -> Result<(), EngineError> {
         let mut before_block: BTreeMap<Partition, u64> = BTreeMap::new();
         let mut blocks: BTreeSet<u64> = BTreeSet::new();
         for partition in partitions {
             let Some(cell) = self.partition_cell(*partition) else { continue };
             let state = cell.state.lock();
             let Some(pending_cleanup) = state.pending_cleanup() else { continue };
-            before_block.insert(*partition, pending_cleanup.before_block);
-            blocks.extend(&pending_cleanup.blocks);
+            before_block.insert(*partition, pending_cleanup.obsolete_before_block);
+            blocks.extend(&pending_cleanup.blocks_to_rewrite);
         }
         // Write the markers first. After a crash, the node must not load a version vector whose records are
         // partly deleted.
         self.write_release_markers(&before_block).await?;
         for partition in before_block.keys() {
             while self.delete_record_batch(*partition).await? {
-                tokio::time::sleep(PAUSE_BETWEEN_BATCHES).await;
+                tokio::time::sleep(PAUSE_BETWEEN_DELETE_BATCHES).await;
             }
         }
         // The blocks are rewritten in the store, so wait until the log writer has put them there.
@@ -138,8 +150,8 @@ impl Shared {
         }
         let before_block = Arc::new(before_block);
         for number in blocks {
-            self.delete_entries_from_block(number, Arc::clone(&before_block)).await?;
-            tokio::time::sleep(PAUSE_BETWEEN_BATCHES).await;
+            self.delete_obsolete_entries_from_block(number, Arc::clone(&before_block)).await?;
+            tokio::time::sleep(PAUSE_BETWEEN_DELETE_BATCHES).await;
         }
         // The markers and the log are stored separately, so sync the log first. If only the markers' deletion
         // survived a power loss, the next startup would replay the entries.
@@ -158,7 +170,7 @@ impl Shared {
             batch.put(
                 Tree::Partitions,
                 PartitionKey(*partition).encode(),
-                metadata::encode_released_marker(*before_block),
+                metadata::encode_release_marker(*before_block),
             );
         }
         // A checkpoint in progress would overwrite the markers. Later checkpoints skip these partitions.
@@ -171,8 +183,13 @@ impl Shared {
         let remove = move |shared: &Self| -> Result<bool, StoreError> {
             let range = RecordKey::range(partition, None);
             let range = (&*range.from, &*range.to);
-            let records =
-                salvage::scan(&*shared.store, Tree::Records, range, RecordKey::BYTES, DELETES_PER_BATCH)?;
+            let records = salvage::scan_tolerating_corruption(
+                &*shared.store,
+                Tree::Records,
+                range,
+                RecordKey::ENCODED_BYTES,
+                RECORD_DELETES_PER_BATCH_MAX,
+            )?;
             let mut batch = Batch::default();
             for (store_key, state) in &records {
                 batch.remove(Tree::Records, store_key.clone());
@@ -192,7 +209,7 @@ impl Shared {
 
     /// Rewrites the log block `number` without the obsolete entries of partitions that have moved to other
     /// nodes.
-    async fn delete_entries_from_block(
+    async fn delete_obsolete_entries_from_block(
         self: &Arc<Self>,
         number: u64,
         before_block: Arc<BTreeMap<Partition, u64>>,
@@ -203,7 +220,10 @@ impl Shared {
             let count = shared.config.partition_count;
             let is_obsolete =
                 |key: &Key| before_block.get(&key.partition(count)).is_some_and(|before| number < *before);
-            match shared.log.retain_block_entries(&*shared.store, number, |entry| !is_obsolete(&entry.key)) {
+            match shared
+                .log
+                .retain_block_entries(&*shared.store, number, |entry| !is_obsolete(&entry.record_key))
+            {
                 // The next startup discards a corrupt block entirely, so its entries cannot be replayed.
                 Err(StoreError::Corrupt { .. }) => Ok(()),
                 result => result,
@@ -223,8 +243,8 @@ impl Shared {
         self.run_store_operation(move |shared| shared.store.apply(batch).and_then(|()| shared.store.sync()))
             .await?;
         for cell in before_block.keys().filter_map(|partition| self.partition_cell(*partition)) {
-            cell.state.lock().finish_cleanup();
-            cell.vector_advanced.notify_waiters();
+            cell.state.lock().finish_release_cleanup();
+            cell.vector_advanced_notify.notify_waiters();
         }
         Ok(())
     }
@@ -237,9 +257,17 @@ impl Engine {
         self.has_partition_data(partition)
     }
 
-    #[deprecated(note = "renamed to `estimated_record_bytes`")]
+    #[deprecated(note = "renamed to `estimated_partition_bytes`")]
     #[doc(hidden)]
     pub fn record_bytes(&self, partition: Partition) -> Option<u64> {
-        self.estimated_record_bytes(partition)
+        self.estimated_partition_bytes(partition)
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `release_partitions`")]
+    #[doc(hidden)]
+    pub fn release(&self, partitions: Vec<Partition>) {
+        self.release_partitions(partitions)
     }
 }

@@ -12,7 +12,7 @@ impl Engine {
     pub fn retired_origins(&self, partition: Partition) -> RetiredOrigins {
         self.shared
             .partition_cell(partition)
-            .map(|cell| cell.state.lock().vectors.retired().clone())
+            .map(|cell| cell.state.lock().received_dots.retired_origins().clone())
             .unwrap_or_default()
     }
 
@@ -24,21 +24,21 @@ impl Engine {
         // A node that started from an old snapshot may be using an incarnation that its peers have retired.
         // Its sequence numbers come from the version vector, so retiring its current origin would make it
         // reuse dots.
-        let local_origin = shared.origin();
+        let local_origin = shared.local_origin();
         if floors.contains(local_origin) {
             floors.remove(local_origin.replica);
         }
-        let has_changed = shared.with_partition(cell, |state| {
+        let has_changed = shared.with_partition_lock(cell, |state| {
             let has_changed = state.pending_cleanup().is_none()
-                && state.vectors.retire(&floors, self.is_global_partition(partition));
+                && state.received_dots.retire_origins(&floors, self.is_global_partition(partition));
             if has_changed {
                 state.mark_metadata_changed();
             }
             has_changed
         });
         if has_changed {
-            cell.vector_advanced.notify_waiters();
-            shared.notify_unlogged_advance();
+            cell.vector_advanced_notify.notify_waiters();
+            shared.notify_out_of_band_vector_change();
         }
     }
 
@@ -51,9 +51,12 @@ impl Engine {
     /// partition, a retired origin therefore stays in the vector unless its write is known to have been
     /// received.
     #[must_use]
-    pub fn receipt_vector(&self, partition: Partition, mut vector: VersionVector) -> VersionVector {
+    pub fn normalize_receipt_vector(&self, partition: Partition, mut vector: VersionVector) -> VersionVector {
         if let Some(cell) = self.shared.partition_cell(partition) {
-            cell.state.lock().vectors.normalize(&mut vector, self.is_global_partition(partition));
+            cell.state
+                .lock()
+                .received_dots
+                .collapse_retired_origins(&mut vector, self.is_global_partition(partition));
         }
         vector
     }

@@ -14,16 +14,20 @@ pub(in crate::engine) struct SweepSchedule {
     partition_count: u64,
     /// The number of the most recent time slot whose sweep was started. Slots are numbered from the Unix
     /// epoch.
-    last_slot: u64,
+    last_swept_slot: u64,
 }
 
 impl SweepSchedule {
     /// Creates a schedule that sweeps each partition once every `round_ms` milliseconds.
     pub(in crate::engine) fn new(round_ms: u64, partition_count: usize) -> Self {
         let partition_count = (partition_count as u64).max(1);
-        // `next_due_sweep` clamps `last_slot` to the current slot, so the first sweep runs in the following
+        // `next_due_sweep` clamps `last_swept_slot` to the current slot, so the first sweep runs in the following
         // slot.
-        Self { slot_duration_ms: (round_ms / partition_count).max(1), partition_count, last_slot: u64::MAX }
+        Self {
+            slot_duration_ms: (round_ms / partition_count).max(1),
+            partition_count,
+            last_swept_slot: u64::MAX,
+        }
     }
 
     /// Returns the index of the next partition to sweep, and the wall clock time in milliseconds at which its
@@ -32,13 +36,13 @@ impl SweepSchedule {
         let current_slot = now_ms / self.slot_duration_ms;
         // Catch up on missed slots, but at most one per partition. If the clock was ahead and has been
         // corrected, continue from the corrected time.
-        self.last_slot =
-            self.last_slot.clamp(current_slot.saturating_sub(self.partition_count), current_slot);
-        if self.last_slot == current_slot {
+        self.last_swept_slot =
+            self.last_swept_slot.clamp(current_slot.saturating_sub(self.partition_count), current_slot);
+        if self.last_swept_slot == current_slot {
             return Err(Duration::from_millis(self.slot_duration_ms - now_ms % self.slot_duration_ms));
         }
-        self.last_slot += 1;
-        Ok((self.last_slot % self.partition_count, self.last_slot * self.slot_duration_ms))
+        self.last_swept_slot += 1;
+        Ok((self.last_swept_slot % self.partition_count, self.last_swept_slot * self.slot_duration_ms))
     }
 }
 

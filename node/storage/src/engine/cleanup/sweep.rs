@@ -10,49 +10,49 @@ use sojourn_model::session::{Key, Partition, SessionView};
 use crate::engine::error::EngineError;
 use crate::engine::namespace_usage::{NamespaceUsage, UsageByNamespace, add_usage};
 use crate::engine::partition::deltas::ChangeScope;
-use crate::engine::partition::{Lookup, PartitionState};
-use crate::engine::shared::{PartitionCell, Shared};
+use crate::engine::partition::{CacheLookup, PartitionState};
+use crate::engine::shared::{EngineShared, PartitionCell};
 
 /// The action that the periodic expiry scan (the sweep) takes for a record.
 enum SweepAction {
-    Keep,
+    KeepRecord,
     /// Ask the other replicas whether they have seen a later use, because the session has exceeded its idle
     /// timeout on this node.
-    ReportIdle,
+    ReportIdleSession,
     /// Delete the record, because its retention period has ended on every node.
-    Remove,
+    DeleteRecord,
 }
 
 /// The number of records that the sweep reads per page.
 const RECORDS_PER_PAGE: usize = 256;
 
-impl Shared {
+impl EngineShared {
     /// Scans a partition once, deleting expired records and queuing idle sessions for a check with the other
     /// replicas. Also recounts the namespace usage, and rebuilds the Bloom filter of stored keys.
     ///
     /// Deadlines are compared with `scheduled_start_ms`. That time is the same on all replicas, so they all
     /// delete the same records.
-    pub(in crate::engine) async fn sweep(
+    pub(in crate::engine) async fn sweep_partition(
         self: &Arc<Self>,
         partition: Partition,
-        began_ms: u64,
+        scheduled_start_ms: u64,
     ) -> Result<(), EngineError> {
         let Some(cell) = self.partition_cell(partition) else { return Ok(()) };
         let mut after = None;
         let mut live_usage = UsageByNamespace::new();
-        self.with_partition(cell, PartitionState::begin_filter_rebuild);
+        self.with_partition_lock(cell, PartitionState::begin_key_filter_rebuild);
         loop {
-            let page = self.scan(partition, after, RECORDS_PER_PAGE).await?;
-            self.with_partition(cell, |state| state.add_to_filter_rebuild(&page));
-            let Some(now_ms) = self.removal_wall_ms() else { return Ok(()) };
-            let now_ms = now_ms.min(began_ms);
+            let page = self.scan_records(partition, after, RECORDS_PER_PAGE).await?;
+            self.with_partition_lock(cell, |state| state.add_records_to_key_filters(&page));
+            let Some(now_ms) = self.wall_ms_for_deletion() else { return Ok(()) };
+            let now_ms = now_ms.min(scheduled_start_ms);
             for (key, state) in &page {
                 let Ok(view) = SessionView::open(state, &self.decode_limits) else { continue };
                 match self.choose_sweep_action(&view, now_ms) {
-                    SweepAction::Remove => self.remove_expired_record(cell, *key, now_ms).await?,
-                    SweepAction::ReportIdle => self.idle_keys.push(*key),
-                    SweepAction::Keep if view.has_ended() => {}
-                    SweepAction::Keep => {
+                    SweepAction::DeleteRecord => self.remove_expired_record(cell, *key, now_ms).await?,
+                    SweepAction::ReportIdleSession => self.idle_session_queue.push(*key),
+                    SweepAction::KeepRecord if view.has_ended() => {}
+                    SweepAction::KeepRecord => {
                         let session_usage = NamespaceUsage { sessions: 1, bytes: state.len() as u64 };
                         add_usage(&mut live_usage, view.namespace(), session_usage);
                     }
@@ -63,11 +63,11 @@ impl Shared {
                 None => break,
             }
         }
-        self.with_partition(cell, PartitionState::finish_filter_rebuild);
+        self.with_partition_lock(cell, PartitionState::finish_key_filter_rebuild);
         // Skip the last partition. It is the global partition, which stores principals and policies instead
         // of sessions.
         if usize::from(partition.0) + 1 < self.partition_cells.len() {
-            self.usage_tracker.lock().record_sweep(partition, live_usage);
+            self.namespace_usage_tracker.lock().set_partition_usage(partition, live_usage);
         }
         Ok(())
     }
@@ -75,21 +75,21 @@ impl Shared {
     fn choose_sweep_action(&self, view: &SessionView<'_>, now_ms: u64) -> SweepAction {
         let is_revoked_and_swept =
             sojourn_model::injected_bug!(RevokedIsSweptAtOnce) && view.revocation().is_some();
-        if self.has_passed_on_all_nodes(view.without_content().retained_until_ms(), now_ms)
+        if self.has_deadline_passed_on_all_nodes(view.without_content().retained_until_ms(), now_ms)
             || is_revoked_and_swept
         {
-            SweepAction::Remove
+            SweepAction::DeleteRecord
         } else if view.is_complete()
             && !view.has_ended()
-            && self.has_passed_on_all_nodes(view.expires_at_ms(), now_ms)
+            && self.has_deadline_passed_on_all_nodes(view.expires_at_ms(), now_ms)
         {
-            SweepAction::ReportIdle
+            SweepAction::ReportIdleSession
         } else {
-            SweepAction::Keep
+            SweepAction::KeepRecord
         }
     }
 
-    fn is_not_revoked_or_lapsed(&self, state: &Bytes) -> bool {
+    fn session_has_content(&self, state: &Bytes) -> bool {
         SessionView::open(state, &self.decode_limits).is_ok_and(|view| !view.has_ended())
     }
 
@@ -101,7 +101,7 @@ impl Shared {
 
     fn should_remove_record(&self, state: &Bytes, now_ms: u64) -> bool {
         SessionView::open(state, &self.decode_limits)
-            .is_ok_and(|view| matches!(self.choose_sweep_action(&view, now_ms), SweepAction::Remove))
+            .is_ok_and(|view| matches!(self.choose_sweep_action(&view, now_ms), SweepAction::DeleteRecord))
     }
 
     /// Deletes an expired record. Checks the deadline again under the partition's lock, because a session
@@ -115,26 +115,27 @@ impl Shared {
         self.wait_for_write_capacity().await?;
         let mut loaded = None;
         loop {
-            let remove = |partition: &mut PartitionState| match partition.look_up(&key, loaded.as_ref()) {
-                Lookup::CacheMiss { evictions } => Some(evictions),
-                Lookup::Absent | Lookup::Quarantined => None,
-                Lookup::Found(record) if !self.should_remove_record(&record, now_ms) => None,
-                Lookup::Found(record) => {
-                    partition.replace_record(key, Some(&record), None, false, ChangeScope::WholeRecord);
-                    let expired_sessions = &self.counters.expired_sessions;
-                    expired_sessions
-                        .fetch_add(u64::from(self.is_not_revoked_or_lapsed(&record)), Ordering::Relaxed);
-                    if let Some(expired_ms) = self.expiry_time_ms(&record) {
-                        // A lapsed session has already lost its content, so prefer the cached state from
-                        // before the lapse.
-                        let last_state = self.ended_cache.get(&key).unwrap_or(record);
-                        self.ended_cache.insert(key, last_state, Some(expired_ms));
+            let remove =
+                |partition: &mut PartitionState| match partition.look_up_record(&key, loaded.as_ref()) {
+                    CacheLookup::CacheMiss { eviction_count } => Some(eviction_count),
+                    CacheLookup::Absent | CacheLookup::Quarantined => None,
+                    CacheLookup::Found(record) if !self.should_remove_record(&record, now_ms) => None,
+                    CacheLookup::Found(record) => {
+                        partition.replace_record(key, Some(&record), None, false, ChangeScope::WholeRecord);
+                        let expired_sessions = &self.event_counters.expired_sessions;
+                        expired_sessions
+                            .fetch_add(u64::from(self.session_has_content(&record)), Ordering::Relaxed);
+                        if let Some(expired_ms) = self.expiry_time_ms(&record) {
+                            // A lapsed session has already lost its content, so prefer the cached state from
+                            // before the lapse.
+                            let last_state = self.ended_session_cache.get(&key).unwrap_or(record);
+                            self.ended_session_cache.insert(key, last_state, Some(expired_ms));
+                        }
+                        None
                     }
-                    None
-                }
-            };
-            match self.with_partition(cell, remove) {
-                Some(evictions) => loaded = Some(self.load_record(key, evictions).await?),
+                };
+            match self.with_partition_lock(cell, remove) {
+                Some(eviction_count) => loaded = Some(self.load_record(key, eviction_count).await?),
                 None => return Ok(()),
             }
         }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use sojourn_model::session::Partition;
 
 use crate::engine::error::EngineError;
-use crate::engine::shared::{PartitionCell, Shared};
+use crate::engine::shared::{EngineShared, PartitionCell};
 
 /// The number of records to read per scan.
 const RECORDS_PER_PAGE: usize = 256;
 
-impl Shared {
+impl EngineShared {
     pub(in crate::engine) async fn rebuild_digests(self: &Arc<Self>) {
         for (number, cell) in self.partition_cells.iter().enumerate() {
             let partition = Partition(u16::try_from(number).unwrap_or(u16::MAX));
@@ -32,12 +32,12 @@ impl Shared {
     ) -> Result<(), EngineError> {
         loop {
             let after = match cell.state.lock().digest_rebuild() {
-                Some(recount) => recount.last_key(),
+                Some(rebuild) => rebuild.last_scanned_key(),
                 None => return Ok(()),
             };
             // Hash the page while holding the lock under which it was assembled. Otherwise, a concurrent
             // change would be counted incorrectly.
-            self.read_page(partition, after, RECORDS_PER_PAGE, |state, records, end| {
+            self.read_record_page(partition, after, RECORDS_PER_PAGE, |state, records, end| {
                 state.advance_digest_rebuild(after, records, *end);
             })
             .await?;

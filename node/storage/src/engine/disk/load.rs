@@ -12,9 +12,9 @@ use sojourn_model::session::{DecodeError, Key, Session};
 use tokio::sync::oneshot;
 
 use crate::engine::error::EngineError;
-use crate::engine::partition::deltas::DeltaState;
-use crate::engine::partition::{LoadedRecord, StoredRecord};
-use crate::engine::shared::Shared;
+use crate::engine::partition::deltas::RecordDeltaState;
+use crate::engine::partition::{LoadedRecord, StoreReadOutcome};
+use crate::engine::shared::EngineShared;
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
 
@@ -22,70 +22,70 @@ use crate::store::{StoreError, Tree};
 const READER_THREADS_MAX: usize = 8;
 
 /// The number of queued reads per running reader thread above which another thread is started.
-const QUEUED_READS_PER_THREAD: usize = 8;
+const QUEUED_READS_PER_THREAD_MAX: usize = 8;
 
 /// The record reads that are waiting for a reader thread.
 #[derive(Default)]
-pub(in crate::engine) struct ReadQueue {
-    pending_reads: VecDeque<(Key, oneshot::Sender<Result<StoredRecord, StoreError>>)>,
-    thread_count: usize,
+pub(in crate::engine) struct DiskReadQueue {
+    pending_reads: VecDeque<(Key, oneshot::Sender<Result<StoreReadOutcome, StoreError>>)>,
+    reader_thread_count: usize,
 }
 
-impl ReadQueue {
+impl DiskReadQueue {
     /// Queues a read. Returns true if the caller must start another reader thread.
     fn enqueue(
         &mut self,
         key: Key,
-        result_sender: oneshot::Sender<Result<StoredRecord, StoreError>>,
+        result_sender: oneshot::Sender<Result<StoreReadOutcome, StoreError>>,
     ) -> bool {
         self.pending_reads.push_back((key, result_sender));
-        let needs_thread = self.thread_count < READER_THREADS_MAX
-            && self.pending_reads.len() > QUEUED_READS_PER_THREAD * self.thread_count;
-        self.thread_count += usize::from(needs_thread);
+        let needs_thread = self.reader_thread_count < READER_THREADS_MAX
+            && self.pending_reads.len() > QUEUED_READS_PER_THREAD_MAX * self.reader_thread_count;
+        self.reader_thread_count += usize::from(needs_thread);
         needs_thread
     }
 }
 
-impl Shared {
+impl EngineShared {
     /// Reads a record from the store after a cache miss. `evictions` is the partition's eviction count at the
     /// time of the miss, which later shows whether the result has become stale.
     pub(in crate::engine) async fn load_record(
         self: &Arc<Self>,
         key: Key,
-        evictions: u64,
+        eviction_count_before_read: u64,
     ) -> Result<LoadedRecord, EngineError> {
-        self.counters.disk_reads.fetch_add(1, Ordering::Relaxed);
+        self.event_counters.disk_reads.fetch_add(1, Ordering::Relaxed);
         let (send, receive) = oneshot::channel();
-        if self.read_queue.lock().enqueue(key, send) {
+        if self.disk_read_queue.lock().enqueue(key, send) {
             let shared = Arc::clone(self);
             self.env.spawn.blocking(Box::new(move || shared.drain_read_queue()));
         }
         let stored = receive.await.map_err(|_| EngineError::not_ready("the storage engine has stopped"))?;
-        Ok(LoadedRecord { key, stored: stored?, evictions })
+        Ok(LoadedRecord { key, read_outcome: stored?, eviction_count_before_read })
     }
 
     /// Serves queued reads until the queue is empty. Blocks on disk I/O.
     fn drain_read_queue(&self) {
         loop {
             let (key, result_sender) = {
-                let mut reads = self.read_queue.lock();
+                let mut reads = self.disk_read_queue.lock();
                 let Some(next) = reads.pending_reads.pop_front() else {
                     // Decrement under the same lock that found the queue empty. Otherwise, a new read could
                     // rely on a thread that is about to exit.
-                    reads.thread_count -= 1;
+                    reads.reader_thread_count -= 1;
                     return;
                 };
                 next
             };
             // The requester may have been canceled.
-            let _ = result_sender.send(self.record_disk_failure(self.read_stored_record(key)));
+            let _ = result_sender.send(self.stop_writes_on_disk_failure(self.read_stored_record(key)));
         }
     }
 
     /// Reads a record from the store and validates it. Blocks on disk I/O.
-    pub(in crate::engine) fn read_stored_record(&self, key: Key) -> Result<StoredRecord, StoreError> {
-        let found = self.store.get(Tree::Records, &self.record_key(key).encode());
-        self.classify_read(
+    pub(in crate::engine) fn read_stored_record(&self, key: Key) -> Result<StoreReadOutcome, StoreError> {
+        let found = self.store.get(Tree::Records, &self.record_store_key(key).encode());
+        self.classify_read_result(
             key,
             found.transpose().map(|state| self.validate_and_merge_delta(key, state?.into())),
         )
@@ -93,28 +93,28 @@ impl Shared {
 
     /// Validates a record that a scan returned, and merges in any changed fields that are stored separately
     /// (its delta). Blocks on disk I/O.
-    pub(in crate::engine) fn complete_scanned_record(
+    pub(in crate::engine) fn validate_and_merge_scanned_record(
         &self,
         key: Key,
         state: Bytes,
-    ) -> Result<StoredRecord, StoreError> {
-        self.classify_read(key, Some(self.validate_and_merge_delta(key, state)))
+    ) -> Result<StoreReadOutcome, StoreError> {
+        self.classify_read_result(key, Some(self.validate_and_merge_delta(key, state)))
     }
 
-    fn record_key(&self, key: Key) -> RecordKey {
+    fn record_store_key(&self, key: Key) -> RecordKey {
         RecordKey { partition: key.partition(self.config.partition_count), key }
     }
 
-    /// Converts the result of a store read into a `StoredRecord`, and reports the record if it is corrupt.
-    fn classify_read(
+    /// Converts the result of a store read into a `StoreReadOutcome`, and reports the record if it is corrupt.
+    fn classify_read_result(
         &self,
         key: Key,
-        found: Option<Result<(Bytes, Option<DeltaState>), StoreError>>,
-    ) -> Result<StoredRecord, StoreError> {
-        match found {
-            None => Ok(StoredRecord::Absent),
-            Some(Ok((state, base))) => Ok(StoredRecord::Intact(state, base)),
-            Some(Err(StoreError::Corrupt { detail, .. })) => Ok(self.report_corrupt(key, &detail)),
+        read_result: Option<Result<(Bytes, Option<RecordDeltaState>), StoreError>>,
+    ) -> Result<StoreReadOutcome, StoreError> {
+        match read_result {
+            None => Ok(StoreReadOutcome::Absent),
+            Some(Ok((state, base))) => Ok(StoreReadOutcome::Intact(state, base)),
+            Some(Err(StoreError::Corrupt { detail, .. })) => Ok(self.report_corrupt_record(key, &detail)),
             Some(Err(error)) => Err(error),
         }
     }
@@ -129,32 +129,32 @@ impl Shared {
         &self,
         key: Key,
         state: Bytes,
-    ) -> Result<(Bytes, Option<DeltaState>), StoreError> {
+    ) -> Result<(Bytes, Option<RecordDeltaState>), StoreError> {
         let mut session = Session::decode(&state, &self.decode_limits).map_err(malformed_record_error)?;
         if state.len() < self.config.base_bytes_min {
             return Ok((state, None));
         }
-        let Some(delta) = self.store.get(Tree::Deltas, &self.record_key(key).encode())? else {
-            return Ok((state, Some(DeltaState::from_stored_delta(None))));
+        let Some(delta) = self.store.get(Tree::Deltas, &self.record_store_key(key).encode())? else {
+            return Ok((state, Some(RecordDeltaState::from_stored_delta(None))));
         };
         let delta = Session::decode(&delta.into(), &self.decode_limits).map_err(malformed_record_error)?;
-        let base = DeltaState::from_stored_delta(Some(&delta));
+        let base = RecordDeltaState::from_stored_delta(Some(&delta));
         session.merge(delta);
         Ok((session.encode(), Some(base)))
     }
 
-    fn report_corrupt(&self, key: Key, detail: &str) -> StoredRecord {
+    fn report_corrupt_record(&self, key: Key, detail: &str) -> StoreReadOutcome {
         if sojourn_model::injected_bug!(CorruptIsAbsent) {
-            return StoredRecord::Absent;
+            return StoreReadOutcome::Absent;
         }
-        self.counters.corrupt_records.fetch_add(1, Ordering::Relaxed);
+        self.event_counters.corrupt_records.fetch_add(1, Ordering::Relaxed);
         sojourn_base::error!(
-            partition = self.record_key(key).partition.0,
+            partition = self.record_store_key(key).partition.0,
             detail,
             "found a corrupt record on disk; fetching it from peers"
         );
-        self.partial_keys.push(key);
-        StoredRecord::Corrupt
+        self.partial_record_queue.push(key);
+        StoreReadOutcome::Corrupt
     }
 
     /// Decodes a cached record.

@@ -15,11 +15,11 @@ pub(super) mod salvage;
 use std::sync::Arc;
 
 use crate::engine::error::EngineError;
-use crate::engine::shared::Shared;
+use crate::engine::shared::EngineShared;
 use crate::store::StoreError;
 pub(super) use load::corrupt_record_error;
 
-impl Shared {
+impl EngineShared {
     /// Runs `work` on a thread that is allowed to block on disk I/O.
     pub(in crate::engine) async fn run_blocking<T: Send + 'static>(
         self: &Arc<Self>,
@@ -38,14 +38,14 @@ impl Shared {
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, EngineError> {
-        Ok(self.run_blocking(|shared| shared.record_disk_failure(work(shared))).await??)
+        Ok(self.run_blocking(|shared| shared.stop_writes_on_disk_failure(work(shared))).await??)
     }
 
     /// Marks the log as failed if `result` is a disk failure, and returns `result` unchanged.
     ///
     /// Call this on the thread that accessed the disk. If the awaiting task called it instead, the failure
     /// would go unnoticed whenever that task is canceled.
-    fn record_disk_failure<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+    fn stop_writes_on_disk_failure<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &result
             && error.is_disk_failure()
         {

@@ -6,17 +6,17 @@
 use crate::store::{Store, StoreError, Tree};
 
 /// A key and its value. The value is `None` if it is corrupt.
-pub(in crate::engine) type SalvagedEntry = (Vec<u8>, Option<Vec<u8>>);
+pub(in crate::engine) type PossiblyCorruptEntry = (Vec<u8>, Option<Vec<u8>>);
 
 /// Scans the keys in `from..to` without stopping at corrupt values. Returns up to `items_max` intact entries,
 /// plus the corrupt entries that it passed on the way. All keys must be `key_bytes` long.
-pub(in crate::engine) fn scan(
+pub(in crate::engine) fn scan_tolerating_corruption(
     store: &dyn Store,
     tree: Tree,
     (from, to): (&[u8], &[u8]),
     key_bytes: usize,
     items_max: usize,
-) -> Result<Vec<SalvagedEntry>, StoreError> {
+) -> Result<Vec<PossiblyCorruptEntry>, StoreError> {
     match store.scan(tree, from, to, items_max) {
         Err(StoreError::Corrupt { .. }) => {}
         entries => return Ok(entries?.into_iter().map(|(key, value)| (key, Some(value))).collect()),
@@ -35,7 +35,7 @@ pub(in crate::engine) fn scan(
             Err(error) => return Err(error),
         };
         intact_count += usize::from(value.is_some());
-        from = successor(&key);
+        from = next_possible_key(&key);
         salvaged.push((key, value));
     }
     Ok(salvaged)
@@ -75,7 +75,7 @@ fn has_corrupt_value_up_to(
     from: &[u8],
     key: &[u8],
 ) -> Result<bool, StoreError> {
-    let to = successor(key);
+    let to = next_possible_key(key);
     if to.as_slice() <= from {
         return Ok(false);
     }
@@ -87,7 +87,7 @@ fn has_corrupt_value_up_to(
 }
 
 /// Returns the smallest key that is greater than `key`.
-fn successor(key: &[u8]) -> Vec<u8> {
+fn next_possible_key(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
@@ -115,11 +115,11 @@ mod tests {
             assert!(disk.flip_bit(Tree::Records, &keys[at], 200));
         }
         let range: (&[u8], &[u8]) = (&[], &[u8::MAX; 5]);
-        let found = scan(&store, Tree::Records, range, 4, 100).unwrap();
-        let expected: Vec<SalvagedEntry> = (keys.iter().enumerate())
+        let found = scan_tolerating_corruption(&store, Tree::Records, range, 4, 100).unwrap();
+        let expected: Vec<PossiblyCorruptEntry> = (keys.iter().enumerate())
             .map(|(at, key)| (key.clone(), (!corrupt.contains(&at)).then(|| key.clone())))
             .collect();
         assert!(found == expected);
-        assert_eq!(scan(&store, Tree::Records, range, 4, 5).unwrap(), expected[..7]);
+        assert_eq!(scan_tolerating_corruption(&store, Tree::Records, range, 4, 5).unwrap(), expected[..7]);
     }
 }

@@ -12,77 +12,77 @@ use crate::engine::log::LogEntry;
 
 /// A size-limited ring buffer that keeps this node's recent writes until all subscribers have read them.
 #[derive(Debug)]
-pub(in crate::engine) struct CommitRing {
-    ring: Mutex<CommitRingState>,
+pub(in crate::engine) struct CommitRingBuffer {
+    state: Mutex<CommitRingBufferState>,
     /// Whether any reader is subscribed. It changes only while `state` is locked.
     has_readers: AtomicBool,
-    entry_added: Notify,
+    new_entry_notify: Notify,
     /// Notified when an entry is added whose writer is waiting for other replicas to confirm it.
-    urgent_entry_added: Notify,
-    bytes_max: usize,
+    urgent_entry_notify: Notify,
+    buffered_bytes_max: usize,
 }
 
 #[derive(Debug, Default)]
-struct CommitRingState {
+struct CommitRingBufferState {
     /// The buffered entries with their sizes in bytes. Storing the size avoids reading an old entry just to
     /// drop it.
     entries: VecDeque<(Arc<LogEntry>, usize)>,
-    bytes: usize,
+    buffered_bytes: usize,
     /// The position of the oldest buffered entry, counted from the first entry ever pushed.
-    first_position: u64,
+    oldest_entry_position: u64,
     /// The position of each reader's next entry, by reader ID.
     reader_positions: BTreeMap<u64, u64>,
 }
 
-impl CommitRingState {
+impl CommitRingBufferState {
     fn end_position(&self) -> u64 {
-        self.first_position + self.entries.len() as u64
+        self.oldest_entry_position + self.entries.len() as u64
     }
 
     fn drop_oldest_while(&mut self, should_drop: impl Fn(&Self) -> bool) {
         while should_drop(self) {
             let Some((_, bytes)) = self.entries.pop_front() else { break };
-            self.bytes -= bytes;
-            self.first_position += 1;
+            self.buffered_bytes -= bytes;
+            self.oldest_entry_position += 1;
         }
     }
 }
 
-impl CommitRing {
-    pub(in crate::engine) fn new(bytes_max: usize) -> Self {
+impl CommitRingBuffer {
+    pub(in crate::engine) fn new(buffered_bytes_max: usize) -> Self {
         Self {
-            ring: Mutex::default(),
+            state: Mutex::default(),
             has_readers: false.into(),
-            entry_added: Notify::new(),
-            urgent_entry_added: Notify::new(),
-            bytes_max,
+            new_entry_notify: Notify::new(),
+            urgent_entry_notify: Notify::new(),
+            buffered_bytes_max,
         }
     }
 
     /// Appends the log entry that `build_entry` returns, and wakes any waiting readers. If no reader is
     /// subscribed, `build_entry` is not called.
-    pub(in crate::engine) fn push(&self, entry: impl FnOnce() -> LogEntry) {
+    pub(in crate::engine) fn push(&self, build_entry: impl FnOnce() -> LogEntry) {
         // This check needs no lock, because a feed only promises the writes that are committed after its
         // creation.
         if !self.has_readers.load(Ordering::Acquire) {
             return;
         }
-        let entry = Arc::new(entry());
-        let bytes = entry.bytes();
-        let is_urgent = entry.ack;
-        let mut ring = self.ring.lock();
+        let build_entry = Arc::new(build_entry());
+        let bytes = build_entry.memory_bytes();
+        let is_urgent = build_entry.ack;
+        let mut ring = self.state.lock();
         // A reader waits only after it has consumed every entry, so other readers need no wakeup.
         let has_waiting_reader = ring.reader_positions.values().any(|next| *next == ring.end_position());
-        ring.bytes += bytes;
-        ring.entries.push_back((entry, bytes));
-        ring.drop_oldest_while(|ring| ring.bytes > self.bytes_max);
+        ring.buffered_bytes += bytes;
+        ring.entries.push_back((build_entry, bytes));
+        ring.drop_oldest_while(|ring| ring.buffered_bytes > self.buffered_bytes_max);
         drop(ring);
         if has_waiting_reader {
-            self.entry_added.notify_waiters();
+            self.new_entry_notify.notify_waiters();
         }
         if is_urgent {
             // `notify_one` stores a permit, so it also wakes a reader that starts waiting later.
-            self.urgent_entry_added.notify_one();
+            self.urgent_entry_notify.notify_one();
         }
     }
 }
@@ -94,77 +94,78 @@ impl CommitRing {
 /// later.
 #[derive(Debug)]
 pub struct CommitFeed {
-    commit_ring: Arc<CommitRing>,
+    commit_buffer: Arc<CommitRingBuffer>,
     reader_id: u64,
-    skipped_count: u64,
+    skipped_entry_count: u64,
 }
 
 impl Engine {
     /// Subscribes to the writes that this node commits from now on.
     #[must_use]
     pub fn subscribe_commits(&self) -> CommitFeed {
-        CommitFeed::new(Arc::clone(&self.shared.commits))
+        CommitFeed::new(Arc::clone(&self.shared.commit_buffer))
     }
 }
 
 impl CommitFeed {
-    fn new(commit_ring: Arc<CommitRing>) -> Self {
-        let mut ring = commit_ring.ring.lock();
+    fn new(commit_buffer: Arc<CommitRingBuffer>) -> Self {
+        let mut ring = commit_buffer.state.lock();
         let reader_id = ring.reader_positions.last_key_value().map_or(0, |(last, _)| last + 1);
         let end = ring.end_position();
         ring.reader_positions.insert(reader_id, end);
-        commit_ring.has_readers.store(true, Ordering::Release);
+        commit_buffer.has_readers.store(true, Ordering::Release);
         drop(ring);
-        Self { commit_ring, reader_id, skipped_count: 0 }
+        Self { commit_buffer, reader_id, skipped_entry_count: 0 }
     }
 
     /// Returns all entries committed since the previous call, waiting until there is at least one.
     pub async fn next(&mut self) -> Vec<Arc<LogEntry>> {
-        let commits = Arc::clone(&self.commit_ring);
+        let commits = Arc::clone(&self.commit_buffer);
         loop {
-            let grown = commits.entry_added.notified();
-            tokio::pin!(grown);
+            let entry_added = commits.new_entry_notify.notified();
+            tokio::pin!(entry_added);
             // Register before checking, so that an entry pushed in between is not missed.
-            grown.as_mut().enable();
+            entry_added.as_mut().enable();
             let entries = self.take_new_entries();
             if !entries.is_empty() {
                 return entries;
             }
-            grown.await;
+            entry_added.await;
         }
     }
 
     /// Waits until a write is committed whose writer needs other replicas to confirm it. Only one reader may
     /// call this, because each such write wakes only one waiter.
     pub async fn wait_for_urgent_entry(&self) {
-        self.commit_ring.urgent_entry_added.notified().await;
+        self.commit_buffer.urgent_entry_notify.notified().await;
     }
 
     /// Returns how many entries this reader has missed by falling behind.
     #[must_use]
-    pub fn skipped_count(&self) -> u64 {
-        self.skipped_count
+    pub fn skipped_entry_count(&self) -> u64 {
+        self.skipped_entry_count
     }
 
     fn take_new_entries(&mut self) -> Vec<Arc<LogEntry>> {
-        let mut ring = self.commit_ring.ring.lock();
+        let mut ring = self.commit_buffer.state.lock();
         let end = ring.end_position();
         let next = ring.reader_positions.insert(self.reader_id, end).unwrap_or(end);
         // Entries before the ring's first position were dropped before this reader consumed them.
-        self.skipped_count += ring.first_position.saturating_sub(next);
-        let start_index = usize::try_from(next.saturating_sub(ring.first_position)).unwrap_or(usize::MAX);
+        self.skipped_entry_count += ring.oldest_entry_position.saturating_sub(next);
+        let start_index =
+            usize::try_from(next.saturating_sub(ring.oldest_entry_position)).unwrap_or(usize::MAX);
         let entries = ring.entries.iter().skip(start_index).map(|(entry, _)| Arc::clone(entry)).collect();
         let slowest_position = ring.reader_positions.values().copied().fold(end, u64::min);
-        ring.drop_oldest_while(|ring| ring.first_position < slowest_position);
+        ring.drop_oldest_while(|ring| ring.oldest_entry_position < slowest_position);
         entries
     }
 }
 
 impl Drop for CommitFeed {
     fn drop(&mut self) {
-        let mut ring = self.commit_ring.ring.lock();
+        let mut ring = self.commit_buffer.state.lock();
         ring.reader_positions.remove(&self.reader_id);
-        self.commit_ring.has_readers.store(!ring.reader_positions.is_empty(), Ordering::Release);
+        self.commit_buffer.has_readers.store(!ring.reader_positions.is_empty(), Ordering::Release);
     }
 }
 
@@ -183,9 +184,9 @@ impl CommitFeed {
         self.wait_for_urgent_entry().await
     }
 
-    #[deprecated(note = "renamed to `skipped_count`")]
+    #[deprecated(note = "renamed to `skipped_entry_count`")]
     #[doc(hidden)]
     pub fn skipped(&self) -> u64 {
-        self.skipped_count()
+        self.skipped_entry_count()
     }
 }

@@ -17,28 +17,28 @@ const ENTRY_OVERHEAD_BYTES: usize = 128;
 /// A size-limited cache of the states that sessions had just before they were revoked or expired.
 #[derive(Debug)]
 pub(in crate::engine) struct EndedSessionCache {
-    entries: Mutex<EndedSessionEntries>,
-    bytes_max: usize,
+    entries: Mutex<EndedSessionCacheState>,
+    cached_bytes_max: usize,
 }
 
 #[derive(Debug, Default)]
-struct EndedSessionEntries {
-    by_key: BTreeMap<Key, EndedSession>,
+struct EndedSessionCacheState {
+    sessions_by_key: BTreeMap<Key, EndedSession>,
     /// The inserted keys with their serial numbers, oldest first. A key that was inserted several times
     /// appears once per insertion.
     insertion_order: VecDeque<(Key, u64)>,
-    last_serial: u64,
-    bytes: usize,
-    expiry_history_start_ms: u64,
+    last_insertion_serial: u64,
+    cached_bytes: usize,
+    expirations_complete_after_ms: u64,
 }
 
 #[derive(Debug)]
 struct EndedSession {
-    state: Bytes,
+    final_state: Bytes,
     /// When the session expired, in milliseconds since the Unix epoch. It is set only if the record was
     /// deleted because it expired, and the session was not revoked.
-    expired_ms: Option<u64>,
-    serial: u64,
+    expired_at_ms: Option<u64>,
+    insertion_serial: u64,
 }
 
 impl Engine {
@@ -46,91 +46,94 @@ impl Engine {
     /// still cached.
     #[must_use]
     pub fn final_state(&self, key: &Key) -> Option<Bytes> {
-        self.shared.ended_cache.get(key)
+        self.shared.ended_session_cache.get(key)
     }
 
     /// Returns the partition's sessions that were recently deleted because they expired. Each item is a
     /// session key and its expiry time, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn deleted_expired_sessions(&self, partition: Partition) -> Vec<(Key, u64)> {
-        self.shared.ended_cache.expired_sessions(partition, self.shared.config.partition_count)
+        self.shared.ended_session_cache.expired_sessions(partition, self.shared.config.partition_count)
     }
 
     /// Returns the time after which `deleted_expired_sessions` is complete, in milliseconds since the Unix
     /// epoch. Sessions that expired at or before this time may be missing from it.
     #[must_use]
-    pub fn expiry_history_start_ms(&self) -> u64 {
-        self.shared.ended_cache.expiry_history_start_ms()
+    pub fn expirations_complete_after_ms(&self) -> u64 {
+        self.shared.ended_session_cache.expirations_complete_after_ms()
     }
 }
 
 impl EndedSessionCache {
     /// Creates an empty cache of about `bytes_max` bytes. The second argument is the time up to which
     /// sessions may have expired without being recorded here, in milliseconds since the Unix epoch.
-    pub(in crate::engine) fn new(bytes_max: usize, expiry_history_start_ms: u64) -> Self {
+    pub(in crate::engine) fn new(cached_bytes_max: usize, expirations_complete_after_ms: u64) -> Self {
         Self {
-            entries: Mutex::new(EndedSessionEntries {
-                expiry_history_start_ms,
-                ..EndedSessionEntries::default()
+            entries: Mutex::new(EndedSessionCacheState {
+                expirations_complete_after_ms,
+                ..EndedSessionCacheState::default()
             }),
-            bytes_max,
+            cached_bytes_max,
         }
     }
 
     /// Caches a session's last state. If the record is being deleted because the session expired,
     /// `expired_at_ms` is the expiry time.
-    pub(in crate::engine) fn insert(&self, key: Key, state: Bytes, expired_ms: Option<u64>) {
+    pub(in crate::engine) fn insert(&self, key: Key, final_state: Bytes, expired_at_ms: Option<u64>) {
         let mut entries = self.entries.lock();
-        entries.last_serial += 1;
-        let serial = entries.last_serial;
-        entries.bytes += state.len() + ENTRY_OVERHEAD_BYTES;
-        entries.insertion_order.push_back((key, serial));
-        if let Some(replaced) = entries.by_key.insert(key, EndedSession { state, expired_ms, serial }) {
-            entries.bytes -= replaced.state.len() + ENTRY_OVERHEAD_BYTES;
+        entries.last_insertion_serial += 1;
+        let insertion_serial = entries.last_insertion_serial;
+        entries.cached_bytes += final_state.len() + ENTRY_OVERHEAD_BYTES;
+        entries.insertion_order.push_back((key, insertion_serial));
+        if let Some(replaced) =
+            entries.sessions_by_key.insert(key, EndedSession { final_state, expired_at_ms, insertion_serial })
+        {
+            entries.cached_bytes -= replaced.final_state.len() + ENTRY_OVERHEAD_BYTES;
         }
-        while entries.bytes > self.bytes_max && entries.evict_oldest() {}
+        while entries.cached_bytes > self.cached_bytes_max && entries.evict_oldest() {}
     }
 
     pub(in crate::engine) fn remove_partition(&self, partition: Partition, partition_count: u32) {
         let mut entries = self.entries.lock();
-        let EndedSessionEntries { by_key, bytes, .. } = &mut *entries;
-        by_key.retain(|key, ended| {
+        let EndedSessionCacheState { sessions_by_key, cached_bytes, .. } = &mut *entries;
+        sessions_by_key.retain(|key, ended| {
             let should_keep = key.partition(partition_count) != partition;
-            *bytes -= if should_keep { 0 } else { ended.state.len() + ENTRY_OVERHEAD_BYTES };
+            *cached_bytes -= if should_keep { 0 } else { ended.final_state.len() + ENTRY_OVERHEAD_BYTES };
             should_keep
         });
     }
 
     /// Returns the state that a session had just before it was revoked or expired, if that state is cached.
     pub(in crate::engine) fn get(&self, key: &Key) -> Option<Bytes> {
-        self.entries.lock().by_key.get(key).map(|ended| ended.state.clone())
+        self.entries.lock().sessions_by_key.get(key).map(|ended| ended.final_state.clone())
     }
 
     /// Returns the keys and expiry times of the partition's cached sessions that were deleted after expiring.
     fn expired_sessions(&self, partition: Partition, partition_count: u32) -> Vec<(Key, u64)> {
         let entries = self.entries.lock();
-        let ended = entries.by_key.iter().filter(|(key, _)| key.partition(partition_count) == partition);
-        ended.filter_map(|(key, ended)| Some((*key, ended.expired_ms?))).collect()
+        let ended =
+            entries.sessions_by_key.iter().filter(|(key, _)| key.partition(partition_count) == partition);
+        ended.filter_map(|(key, ended)| Some((*key, ended.expired_at_ms?))).collect()
     }
 
     /// Returns a time in milliseconds since the Unix epoch. The cache has every deleted session that expired
     /// after that time, but may lack earlier ones.
-    fn expiry_history_start_ms(&self) -> u64 {
-        self.entries.lock().expiry_history_start_ms
+    fn expirations_complete_after_ms(&self) -> u64 {
+        self.entries.lock().expirations_complete_after_ms
     }
 }
 
-impl EndedSessionEntries {
+impl EndedSessionCacheState {
     /// Evicts the state that was cached first. Returns `false` if there is nothing left to evict.
     fn evict_oldest(&mut self) -> bool {
         let Some((key, serial)) = self.insertion_order.pop_front() else { return false };
         // A different serial number means that the key was inserted again later, so its current state stays.
-        if self.by_key.get(&key).is_some_and(|ended| ended.serial == serial)
-            && let Some(ended) = self.by_key.remove(&key)
+        if self.sessions_by_key.get(&key).is_some_and(|ended| ended.insertion_serial == serial)
+            && let Some(ended) = self.sessions_by_key.remove(&key)
         {
-            self.bytes -= ended.state.len() + ENTRY_OVERHEAD_BYTES;
-            self.expiry_history_start_ms =
-                self.expiry_history_start_ms.max(ended.expired_ms.unwrap_or_default());
+            self.cached_bytes -= ended.final_state.len() + ENTRY_OVERHEAD_BYTES;
+            self.expirations_complete_after_ms =
+                self.expirations_complete_after_ms.max(ended.expired_at_ms.unwrap_or_default());
         }
         true
     }
@@ -143,10 +146,10 @@ impl Engine {
         self.deleted_expired_sessions(partition)
     }
 
-    #[deprecated(note = "renamed to `expiry_history_start_ms`")]
+    #[deprecated(note = "renamed to `expirations_complete_after_ms`")]
     #[doc(hidden)]
     pub fn removed_unknown_ms(&self) -> u64 {
-        self.expiry_history_start_ms()
+        self.expirations_complete_after_ms()
     }
 }
 
@@ -161,10 +164,10 @@ mod tests {
         for number in 1..=3 {
             cache.insert(Key([number; 16]), state.clone(), Some(u64::from(number) * 100));
         }
-        assert_eq!(cache.expiry_history_start_ms(), 5);
+        assert_eq!(cache.expirations_complete_after_ms(), 5);
         cache.insert(Key([4; 16]), state.clone(), None);
         assert_eq!((cache.get(&Key([1; 16])), cache.get(&Key([4; 16]))), (None, Some(state.clone())));
-        assert_eq!(cache.expiry_history_start_ms(), 100);
+        assert_eq!(cache.expirations_complete_after_ms(), 100);
         let mut expired = cache.expired_sessions(Partition(0), 1);
         expired.sort_by_key(|(_, at_ms)| *at_ms);
         assert_eq!(expired, [(Key([2; 16]), 200), (Key([3; 16]), 300)]);
@@ -176,7 +179,7 @@ mod tests {
         for _ in 0..100 {
             cache.insert(Key([1; 16]), Bytes::from_static(&[7; 10]), None);
         }
-        assert_eq!(cache.entries.lock().bytes, ENTRY_OVERHEAD_BYTES + 10);
+        assert_eq!(cache.entries.lock().cached_bytes, ENTRY_OVERHEAD_BYTES + 10);
         assert!(cache.entries.lock().insertion_order.len() <= 100);
         cache.insert(Key([2; 16]), Bytes::from_static(&[7; 10]), None);
         assert!(cache.get(&Key([1; 16])).is_some());

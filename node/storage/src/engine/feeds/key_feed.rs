@@ -17,7 +17,7 @@ const QUEUED_KEYS_MAX: usize = 16_384;
 #[derive(Debug, Default)]
 pub(in crate::engine) struct KeyQueue {
     keys: Mutex<VecDeque<Key>>,
-    key_added: Notify,
+    new_key_notify: Notify,
 }
 
 impl KeyQueue {
@@ -28,7 +28,7 @@ impl KeyQueue {
         }
         keys.push_back(key);
         drop(keys);
-        self.key_added.notify_one();
+        self.new_key_notify.notify_one();
     }
 }
 
@@ -43,16 +43,16 @@ impl Engine {
     /// Subscribes to the keys of partial records, for which this node has only some writes. The subscriber
     /// should fetch their full states from peers.
     #[must_use]
-    pub fn subscribe_partial_keys(&self) -> KeyFeed {
-        KeyFeed::new(Arc::clone(&self.shared.partial_keys))
+    pub fn subscribe_partial_record_keys(&self) -> KeyFeed {
+        KeyFeed::new(Arc::clone(&self.shared.partial_record_queue))
     }
 
     /// Returns the keys of up to `items_max` records in `partition` whose full state this node still has to
     /// fetch from a peer.
     #[must_use]
-    pub fn list_partial_keys(&self, partition: Partition, items_max: usize) -> Vec<Key> {
+    pub fn list_partial_record_keys(&self, partition: Partition, items_max: usize) -> Vec<Key> {
         self.shared.partition_cell(partition).map_or_else(Vec::new, |cell| {
-            cell.state.lock().partial_keys().iter().take(items_max).copied().collect()
+            cell.state.lock().partial_record_keys().iter().take(items_max).copied().collect()
         })
     }
 }
@@ -71,21 +71,21 @@ impl KeyFeed {
                 return keys;
             }
             // `notify_one` stores a permit, so a key that was pushed after the drain is not missed.
-            self.queue.key_added.notified().await;
+            self.queue.new_key_notify.notified().await;
         }
     }
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `subscribe_partial_keys`")]
+    #[deprecated(note = "renamed to `subscribe_partial_record_keys`")]
     #[doc(hidden)]
     pub fn partial_keys(&self) -> KeyFeed {
-        self.subscribe_partial_keys()
+        self.subscribe_partial_record_keys()
     }
 
-    #[deprecated(note = "renamed to `list_partial_keys`")]
+    #[deprecated(note = "renamed to `list_partial_record_keys`")]
     #[doc(hidden)]
     pub fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key> {
-        self.list_partial_keys(partition, items_max)
+        self.list_partial_record_keys(partition, items_max)
     }
 }

@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering;
 use sojourn_model::session::{Origin, Partition, RetiredOrigins, VersionVector};
 
 use crate::engine::Engine;
-use crate::engine::log::{EntryRun, EntryView, LogEntry, LogPosition};
-use crate::engine::shared::Shared;
+use crate::engine::log::{ConsecutiveEntries, LogEntry, LogEntryView, LogPosition};
+use crate::engine::shared::EngineShared;
 
 /// The next log entries of a partition that a reader has not seen, and the sequence numbers that the reader
 /// must skip because their entries are unavailable.
@@ -29,25 +29,28 @@ pub struct UnreadEntries {
     pub lost: Vec<(Origin, u64)>,
     /// The past node incarnations that the partition's version vector no longer lists. This is set only if
     /// the reader does not know all of them yet, and has read all of their entries in the log.
-    pub retired: Option<RetiredOrigins>,
+    pub retired_origins: Option<RetiredOrigins>,
 }
 
 impl UnreadEntries {
     /// Returns whether the reader is up to date, with nothing to read or skip.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.vacant.is_empty() && self.lost.is_empty() && self.retired.is_none()
+        self.entries.is_empty()
+            && self.vacant.is_empty()
+            && self.lost.is_empty()
+            && self.retired_origins.is_none()
     }
 }
 
 /// The location in the log of the entries that a reader has not seen yet.
 #[derive(Default)]
-struct NextRuns {
+struct UnreadEntryLocations {
     /// For each origin (node incarnation), the next consecutive unread entries that share one log block.
-    runs: BTreeMap<Origin, EntryRun>,
+    next_run_by_origin: BTreeMap<Origin, ConsecutiveEntries>,
     /// The ranges to skip and the newly retired origins, which are known without reading a log block. The
     /// list of entries is still empty.
-    unread: UnreadEntries,
+    partial_result: UnreadEntries,
 }
 
 impl Engine {
@@ -63,32 +66,34 @@ impl Engine {
     #[must_use]
     pub fn entries_after_position(
         &self,
-        place: LogPosition,
+        position: LogPosition,
         items_max: usize,
     ) -> Option<(Vec<Arc<LogEntry>>, LogPosition)> {
-        self.shared.log.entries_after(place, items_max)
+        self.shared.log.entries_after(position, items_max)
     }
 
     /// Waits until the log has an entry after `position`, or until [`Self::out_of_band_vector_change_count`]
     /// differs from `known_change_count`.
-    pub async fn wait_for_log_change(&self, place: LogPosition, jumps: u64) {
+    pub async fn wait_for_log_change(&self, position: LogPosition, known_change_count: u64) {
         loop {
-            let grown = self.shared.log.wait_for_append();
-            tokio::pin!(grown);
+            let appended = self.shared.log.wait_for_append();
+            tokio::pin!(appended);
             // Register before checking, so that an entry appended in between is not missed.
-            grown.as_mut().enable();
-            if self.shared.log.end_position() != place || self.unlogged_advance_count() != jumps {
+            appended.as_mut().enable();
+            if self.shared.log.end_position() != position
+                || self.out_of_band_vector_change_count() != known_change_count
+            {
                 return;
             }
-            grown.await;
+            appended.await;
         }
     }
 
     /// Returns how many times since startup a partition's version vector has changed without a new log entry.
     /// That happens, for example, when records are copied from a peer or an invalid entry is rejected.
     #[must_use]
-    pub fn unlogged_advance_count(&self) -> u64 {
-        self.shared.unlogged_advance_count.load(Ordering::Acquire)
+    pub fn out_of_band_vector_change_count(&self) -> u64 {
+        self.shared.out_of_band_vector_change_count.load(Ordering::Acquire)
     }
 
     /// Returns a partition's next log entries that the version vector `after` does not cover. Reads at most
@@ -103,43 +108,50 @@ impl Engine {
         retired: &RetiredOrigins,
     ) -> UnreadEntries {
         let shared = &self.shared;
-        let NextRuns { runs, mut unread } = shared.find_next_runs(partition, after, retired);
-        let Some(oldest_block) = runs.values().map(|run| run.block).min() else { return unread };
-        let runs: BTreeMap<_, _> = runs.into_iter().filter(|(_, run)| run.block == oldest_block).collect();
+        let UnreadEntryLocations { next_run_by_origin, mut partial_result } =
+            shared.locate_unread_entries(partition, after, retired);
+        let Some(oldest_block) = next_run_by_origin.values().map(|run| run.block_number).min() else {
+            return partial_result;
+        };
+        let next_run_by_origin: BTreeMap<_, _> =
+            next_run_by_origin.into_iter().filter(|(_, run)| run.block_number == oldest_block).collect();
         let partition_count = shared.config.partition_count;
         if let Some(block) = shared.load_log_block(oldest_block).await {
-            let is_next = |entry: &EntryView<'_>| {
-                let run =
-                    runs.get(&entry.origin).filter(|_| entry.key.partition(partition_count) == partition);
+            let is_next = |entry: &LogEntryView<'_>| {
+                let run = next_run_by_origin
+                    .get(&entry.origin)
+                    .filter(|_| entry.record_key.partition(partition_count) == partition);
                 run.is_some_and(|run| (run.first_seq..=run.last_seq).contains(&entry.seq))
             };
-            unread.entries = block.entries().filter(is_next).map(EntryView::to_entry).collect();
+            partial_result.entries = block.entries().filter(is_next).map(LogEntryView::to_entry).collect();
         }
-        if unread.entries.is_empty() {
+        if partial_result.entries.is_empty() {
             // The block was deleted after the index was read, or the disk cannot read it.
-            unread.lost.extend(runs.into_iter().map(|(origin, run)| (origin, run.last_seq)));
+            partial_result
+                .lost
+                .extend(next_run_by_origin.into_iter().map(|(origin, run)| (origin, run.last_seq)));
         }
-        unread
+        partial_result
     }
 }
 
-impl Shared {
+impl EngineShared {
     /// Counts a version vector change that has no log entry, and wakes the log's readers.
-    pub(in crate::engine) fn notify_unlogged_advance(&self) {
-        self.unlogged_advance_count.fetch_add(1, Ordering::AcqRel);
-        self.log.notify_followers();
+    pub(in crate::engine) fn notify_out_of_band_vector_change(&self) {
+        self.out_of_band_vector_change_count.fetch_add(1, Ordering::AcqRel);
+        self.log.wake_log_readers();
     }
 
-    fn find_next_runs(
+    fn locate_unread_entries(
         &self,
         partition: Partition,
         after: &VersionVector,
         retired: &RetiredOrigins,
-    ) -> NextRuns {
-        let mut next = NextRuns::default();
+    ) -> UnreadEntryLocations {
+        let mut next = UnreadEntryLocations::default();
         let Some(cell) = self.partition_cell(partition) else { return next };
         let state = cell.state.lock();
-        let floors = state.vectors.retired();
+        let floors = state.received_dots.retired_origins();
         let mut merged = retired.clone();
         merged.merge(floors);
         if merged != *retired {
@@ -151,34 +163,39 @@ impl Shared {
                 .filter(|origin| floors.contains(*origin) && !retired.contains(*origin))
             {
                 let first = after.get(&origin).saturating_add(1);
-                match state.log_index.first_run_from(&origin, first) {
-                    Some(run) if run.first_seq == first => drop(next.runs.insert(origin, run)),
-                    Some(run) => next.unread.lost.push((origin, run.first_seq - 1)),
+                match state.log_index.first_entry_run_from_seq(&origin, first) {
+                    Some(run) if run.first_seq == first => drop(next.next_run_by_origin.insert(origin, run)),
+                    Some(run) => next.partial_result.lost.push((origin, run.first_seq - 1)),
                     None => {}
                 }
             }
             // Report the retirement last, because the reader then stops asking for those origins' entries.
-            if next.runs.is_empty() && next.unread.lost.is_empty() {
-                next.unread.retired = Some(floors.clone());
+            if next.next_run_by_origin.is_empty() && next.partial_result.lost.is_empty() {
+                next.partial_result.retired_origins = Some(floors.clone());
             }
         }
-        for (origin, contiguous_seq) in &state.vectors.contiguous().dots {
+        for (origin, contiguous_seq) in &state.received_dots.contiguous_vector().dots {
             let (origin, contiguous_seq, seq) = (*origin, *contiguous_seq, after.get(origin));
             if contiguous_seq <= seq || origin == Origin::RETIRED || retired.contains(origin) {
                 continue;
             }
-            let Some(first) =
-                state.vectors.next_received_seq(origin, seq + 1).filter(|first| *first <= contiguous_seq)
+            let Some(first) = state
+                .received_dots
+                .next_received_seq(origin, seq + 1)
+                .filter(|first| *first <= contiguous_seq)
             else {
-                next.unread.vacant.push((origin, contiguous_seq));
+                next.partial_result.vacant.push((origin, contiguous_seq));
                 continue;
             };
-            match state.log_index.first_run_from(&origin, first) {
+            match state.log_index.first_entry_run_from_seq(&origin, first) {
                 Some(run) if run.first_seq == first => {
-                    next.runs.insert(origin, EntryRun { last_seq: run.last_seq.min(contiguous_seq), ..run });
+                    next.next_run_by_origin.insert(
+                        origin,
+                        ConsecutiveEntries { last_seq: run.last_seq.min(contiguous_seq), ..run },
+                    );
                 }
-                Some(run) => next.unread.lost.push((origin, contiguous_seq.min(run.first_seq - 1))),
-                None => next.unread.lost.push((origin, contiguous_seq)),
+                Some(run) => next.partial_result.lost.push((origin, contiguous_seq.min(run.first_seq - 1))),
+                None => next.partial_result.lost.push((origin, contiguous_seq)),
             }
         }
         next
@@ -206,10 +223,10 @@ impl Engine {
         self.wait_for_log_change(place, jumps).await
     }
 
-    #[deprecated(note = "renamed to `unlogged_advance_count`")]
+    #[deprecated(note = "renamed to `out_of_band_vector_change_count`")]
     #[doc(hidden)]
     pub fn jumps(&self) -> u64 {
-        self.unlogged_advance_count()
+        self.out_of_band_vector_change_count()
     }
 
     #[deprecated(note = "renamed to `entries_after_vector`")]

@@ -14,10 +14,10 @@ use sojourn_model::session::codec::is_revocation;
 use sojourn_model::session::{Dot, Key, Origin, ReplicaId, varint};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::engine::codec::{Malformed, put_bytes, put_number, put_origin};
+use crate::engine::codec::{MalformedDataError, put_length_prefixed, put_number, put_origin};
 
 const BLOCK_FORMAT_VERSION: u8 = 1;
-const ACK_FLAG: u8 = 1;
+const NEEDS_CONFIRMATION_FLAG: u8 = 1;
 const CHECKSUM_BYTES: usize = 8;
 /// The memory that a [`LogEntry`] uses in addition to its fragment, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
@@ -49,8 +49,8 @@ impl LogEntry {
 
     /// Returns the entry's approximate memory usage, in bytes.
     #[must_use]
-    pub fn bytes(&self) -> usize {
-        self.view().memory_bytes()
+    pub fn memory_bytes(&self) -> usize {
+        self.as_view().memory_bytes()
     }
 
     /// Returns whether this entry may be sent ahead of bulk data. Session revocations are urgent, and so are
@@ -60,32 +60,32 @@ impl LogEntry {
         self.ack || is_revocation(&self.fragment)
     }
 
-    pub(in crate::engine) fn view(&self) -> EntryView<'_> {
-        let &Self { origin, seq, key, ack, ref fragment, .. } = self;
-        EntryView { origin, seq, key, ack, fragment }
+    pub(in crate::engine) fn as_view(&self) -> LogEntryView<'_> {
+        let &Self { origin, seq, key: record_key, ack: needs_confirmation, ref fragment, .. } = self;
+        LogEntryView { origin, seq, record_key, needs_confirmation, fragment }
     }
 }
 
 /// A log entry that borrows its encoded change instead of owning it, for example from a log block's buffer.
 #[derive(Clone, Copy)]
-pub(in crate::engine) struct EntryView<'a> {
+pub(in crate::engine) struct LogEntryView<'a> {
     pub(in crate::engine) origin: Origin,
     pub(in crate::engine) seq: u64,
-    pub(in crate::engine) key: Key,
-    pub(in crate::engine) ack: bool,
+    pub(in crate::engine) record_key: Key,
+    pub(in crate::engine) needs_confirmation: bool,
     pub(in crate::engine) fragment: &'a [u8],
 }
 
-impl<'a> EntryView<'a> {
+impl<'a> LogEntryView<'a> {
     /// Decodes the entry at the start of `rest`, and advances `rest` past it. Returns `None` if `rest` is
     /// empty or malformed.
     pub(super) fn decode_next(rest: &mut &'a [u8]) -> Option<Self> {
         let origin = Origin { replica: ReplicaId(read_varint(rest)?), incarnation: read_varint(rest)? };
         let seq = read_varint(rest)?;
-        let key = Key(rest.split_off(..16)?.try_into().ok()?);
-        let ack = rest.split_off_first()? & ACK_FLAG != 0;
+        let record_key = Key(rest.split_off(..16)?.try_into().ok()?);
+        let needs_confirmation = rest.split_off_first()? & NEEDS_CONFIRMATION_FLAG != 0;
         let length = read_varint(rest)?;
-        Some(Self { origin, seq, key, ack, fragment: rest.split_off(..length)? })
+        Some(Self { origin, seq, record_key, needs_confirmation, fragment: rest.split_off(..length)? })
     }
 
     /// Returns the approximate memory that this entry would use as an owned `LogEntry`, in bytes.
@@ -95,8 +95,15 @@ impl<'a> EntryView<'a> {
 
     /// Copies the view into an owned entry, which does not keep the block in memory.
     pub(in crate::engine) fn to_entry(self) -> LogEntry {
-        let Self { origin, seq, key, ack, fragment } = self;
-        LogEntry { origin, seq, key, ack, fragment: Bytes::copy_from_slice(fragment), trace: None }
+        let Self { origin, seq, record_key, needs_confirmation, fragment } = self;
+        LogEntry {
+            origin,
+            seq,
+            key: record_key,
+            ack: needs_confirmation,
+            fragment: Bytes::copy_from_slice(fragment),
+            trace: None,
+        }
     }
 }
 
@@ -109,43 +116,43 @@ fn read_varint<T: TryFrom<u64>>(rest: &mut &[u8]) -> Option<T> {
 /// The entries stay encoded in memory, so that hundreds of them share one allocation. Decoding them up front
 /// would be wasted, because most are never read again.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(in crate::engine) struct Block {
+pub(in crate::engine) struct LogBlock {
     pub(in crate::engine) number: u64,
     /// The highest timestamp that this node had assigned or received when it finished this block. Timestamps
     /// that were already known to come from a wrong clock are left out.
-    pub(in crate::engine) highest_hlc: u64,
+    pub(in crate::engine) highest_timestamp: u64,
     entry_count: u64,
     memory_bytes: usize,
-    encoded: Vec<u8>,
+    encoded_entries: Vec<u8>,
 }
 
-impl std::fmt::Debug for Block {
+impl std::fmt::Debug for LogBlock {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Entries contain user data, which must not appear in logs.
         write!(f, "Block({}, {} entries)", self.number, self.entry_count)
     }
 }
 
-impl Block {
-    pub(super) fn new(number: u64, highest_hlc: u64) -> Self {
-        Self { number, highest_hlc, ..Self::default() }
+impl LogBlock {
+    pub(super) fn new(number: u64, highest_timestamp: u64) -> Self {
+        Self { number, highest_timestamp, ..Self::default() }
     }
 
-    pub(super) fn push(&mut self, entry: EntryView<'_>) {
-        put_origin(&mut self.encoded, entry.origin);
-        put_number(&mut self.encoded, entry.seq);
-        self.encoded.extend_from_slice(&entry.key.0);
-        self.encoded.push(if entry.ack { ACK_FLAG } else { 0 });
-        put_bytes(&mut self.encoded, entry.fragment);
+    pub(super) fn push(&mut self, entry: LogEntryView<'_>) {
+        put_origin(&mut self.encoded_entries, entry.origin);
+        put_number(&mut self.encoded_entries, entry.seq);
+        self.encoded_entries.extend_from_slice(&entry.record_key.0);
+        self.encoded_entries.push(if entry.needs_confirmation { NEEDS_CONFIRMATION_FLAG } else { 0 });
+        put_length_prefixed(&mut self.encoded_entries, entry.fragment);
         self.entry_count += 1;
         self.memory_bytes += entry.memory_bytes();
     }
 
     /// Finishes this block and returns it without spare capacity. `self` becomes the next, empty block, and
     /// keeps its buffer.
-    pub(super) fn close(&mut self) -> Self {
+    pub(super) fn finish_and_start_next(&mut self) -> Self {
         let closed = self.clone();
-        self.encoded.clear();
+        self.encoded_entries.clear();
         (self.number, self.entry_count, self.memory_bytes) = (self.number + 1, 0, 0);
         closed
     }
@@ -162,41 +169,51 @@ impl Block {
 
     /// Returns the concatenated encodings of the block's entries.
     pub(super) fn encoded_entries(&self) -> &[u8] {
-        &self.encoded
+        &self.encoded_entries
     }
 
     /// Returns the entries in the order in which they were appended.
-    pub(in crate::engine) fn entries(&self) -> impl Iterator<Item = EntryView<'_>> {
-        let mut rest = &self.encoded[..];
-        std::iter::from_fn(move || EntryView::decode_next(&mut rest))
+    pub(in crate::engine) fn entries(&self) -> impl Iterator<Item = LogEntryView<'_>> {
+        let mut rest = &self.encoded_entries[..];
+        std::iter::from_fn(move || LogEntryView::decode_next(&mut rest))
     }
 
     pub(in crate::engine) fn encode(&self) -> Vec<u8> {
         // Reserve extra capacity, so that encrypting the block does not reallocate it.
-        let mut out = Vec::with_capacity(self.encoded.len() + 64);
+        let mut out = Vec::with_capacity(self.encoded_entries.len() + 64);
         out.push(BLOCK_FORMAT_VERSION);
-        put_number(&mut out, self.highest_hlc);
+        put_number(&mut out, self.highest_timestamp);
         put_number(&mut out, self.entry_count);
-        out.extend_from_slice(&self.encoded);
+        out.extend_from_slice(&self.encoded_entries);
         let checksum = xxh3_64_with_seed(&out, self.number);
         out.extend_from_slice(&checksum.to_le_bytes());
         out
     }
 
-    pub(in crate::engine) fn decode(number: u64, bytes: &[u8]) -> Result<Self, Malformed> {
-        let (body, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(Malformed)?;
+    pub(in crate::engine) fn decode(number: u64, bytes: &[u8]) -> Result<Self, MalformedDataError> {
+        let (body, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(MalformedDataError)?;
         if xxh3_64_with_seed(body, number).to_le_bytes() != *checksum {
-            return Err(Malformed);
+            return Err(MalformedDataError);
         }
-        let mut rest = body.strip_prefix(&[BLOCK_FORMAT_VERSION]).ok_or(Malformed)?;
-        let highest_hlc = read_varint(&mut rest).ok_or(Malformed)?;
-        let entry_count = read_varint(&mut rest).ok_or(Malformed)?;
-        let mut block = Self { number, highest_hlc, entry_count, memory_bytes: 0, encoded: rest.to_vec() };
+        let mut rest = body.strip_prefix(&[BLOCK_FORMAT_VERSION]).ok_or(MalformedDataError)?;
+        let highest_timestamp = read_varint(&mut rest).ok_or(MalformedDataError)?;
+        let entry_count = read_varint(&mut rest).ok_or(MalformedDataError)?;
+        let mut block =
+            Self { number, highest_timestamp, entry_count, memory_bytes: 0, encoded_entries: rest.to_vec() };
         // Validate all entries now, so that `entries` cannot stop early on malformed data later.
         for _ in 0..entry_count {
-            block.memory_bytes += EntryView::decode_next(&mut rest).ok_or(Malformed)?.memory_bytes();
+            block.memory_bytes +=
+                LogEntryView::decode_next(&mut rest).ok_or(MalformedDataError)?.memory_bytes();
         }
-        if rest.is_empty() { Ok(block) } else { Err(Malformed) }
+        if rest.is_empty() { Ok(block) } else { Err(MalformedDataError) }
+    }
+}
+
+impl LogEntry {
+    #[deprecated(note = "renamed to `memory_bytes`")]
+    #[doc(hidden)]
+    pub fn bytes(&self) -> usize {
+        self.memory_bytes()
     }
 }
 
@@ -206,9 +223,9 @@ mod tests {
 
     use super::*;
 
-    fn build_block(number: u64, hlc: u64, entries: &[LogEntry]) -> Block {
-        let mut block = Block::new(number, hlc);
-        entries.iter().for_each(|entry| block.push(entry.view()));
+    fn build_block(number: u64, hlc: u64, entries: &[LogEntry]) -> LogBlock {
+        let mut block = LogBlock::new(number, hlc);
+        entries.iter().for_each(|entry| block.push(entry.as_view()));
         block
     }
 
@@ -224,8 +241,8 @@ mod tests {
         #[test]
         fn round_trip(number: u64, hlc: u64, entries in proptest::collection::vec(entry(), 0..8)) {
             let block = build_block(number, hlc, &entries);
-            prop_assert_eq!(block.entries().map(EntryView::to_entry).collect::<Vec<_>>(), entries);
-            prop_assert_eq!(Block::decode(number, &block.encode()), Ok(block));
+            prop_assert_eq!(block.entries().map(LogEntryView::to_entry).collect::<Vec<_>>(), entries);
+            prop_assert_eq!(LogBlock::decode(number, &block.encode()), Ok(block));
         }
 
         #[test]
@@ -234,19 +251,19 @@ mod tests {
             let bit = at.index(bytes.len() * 8);
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            prop_assert_eq!(Block::decode(7, &flipped), Err(Malformed));
+            prop_assert_eq!(LogBlock::decode(7, &flipped), Err(MalformedDataError));
             let cut = Bytes::from(bytes.clone()).slice(..bit / 8);
-            prop_assert_eq!(Block::decode(7, &cut), Err(Malformed));
-            prop_assert_eq!(Block::decode(8, &bytes), Err(Malformed));
+            prop_assert_eq!(LogBlock::decode(7, &cut), Err(MalformedDataError));
+            prop_assert_eq!(LogBlock::decode(8, &bytes), Err(MalformedDataError));
         }
 
         #[test]
         fn fuzz_decoding_random_bytes_never_panics(noise in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let _ = Block::decode(1, &noise);
+            let _ = LogBlock::decode(1, &noise);
             // Add a valid checksum, so that the random bytes reach the entry decoder.
             let mut checked = [&[BLOCK_FORMAT_VERSION][..], &noise].concat();
             checked.extend(xxh3_64_with_seed(&checked, 1).to_le_bytes());
-            if let Ok(block) = Block::decode(1, &checked) {
+            if let Ok(block) = LogBlock::decode(1, &checked) {
                 prop_assert_eq!(block.entries().count() as u64, block.entry_count);
             }
         }

@@ -8,10 +8,10 @@ use sojourn_model::session::{Dot, Origin};
 /// A run of log entries that come from one origin (node incarnation), have consecutive sequence numbers, and
 /// are stored in order in the same log block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::engine) struct EntryRun {
+pub(in crate::engine) struct ConsecutiveEntries {
     pub(in crate::engine) first_seq: u64,
     pub(in crate::engine) last_seq: u64,
-    pub(in crate::engine) block: u64,
+    pub(in crate::engine) block_number: u64,
 }
 
 /// The maximum number of entries in an `IndexSpan`, chosen so that a span occupies 64 bytes.
@@ -25,11 +25,11 @@ const SPAN_ENTRIES_MAX: usize = 23;
 #[derive(Debug)]
 struct IndexSpan {
     first_seq: u64,
-    base_block: u64,
+    base_block_number: u64,
     /// The number of entries in the span, which is at least 1.
     entry_count: u8,
     /// Whether the span's first entry was appended after the entry with the preceding sequence number.
-    is_in_order: bool,
+    was_appended_in_order: bool,
     /// Each entry's block number minus `base_block_number`. The offsets never decrease.
     block_offsets: [u16; SPAN_ENTRIES_MAX],
 }
@@ -40,15 +40,16 @@ impl IndexSpan {
     }
 
     /// Returns the sequence number and block number of each entry.
-    fn entries(&self) -> impl Iterator<Item = (u64, u64)> {
-        let blocks = self.block_offsets.iter().map(|distance| self.base_block + u64::from(*distance));
+    fn seqs_and_block_numbers(&self) -> impl Iterator<Item = (u64, u64)> {
+        let blocks = self.block_offsets.iter().map(|distance| self.base_block_number + u64::from(*distance));
         (self.first_seq..=self.last_seq()).zip(blocks)
     }
 
     /// Appends an entry to the span. Returns false if the entry needs a new span.
     fn try_push(&mut self, seq: u64, block: u64) -> bool {
         let count = usize::from(self.entry_count);
-        let distance = block.checked_sub(self.base_block).and_then(|distance| u16::try_from(distance).ok());
+        let distance =
+            block.checked_sub(self.base_block_number).and_then(|distance| u16::try_from(distance).ok());
         let follows = count < SPAN_ENTRIES_MAX && self.last_seq() + 1 == seq;
         let Some(distance) = distance.filter(|it| follows && *it >= self.block_offsets[count - 1]) else {
             return false;
@@ -60,8 +61,9 @@ impl IndexSpan {
 
     /// Drops the span's entries whose block number is lower than `block`. Returns false if the span is now
     /// empty.
-    fn retain_from_block(&mut self, block: u64) -> bool {
-        let dropped_count = self.entries().take_while(|(_, entry_block)| *entry_block < block).count();
+    fn drop_entries_before_block(&mut self, block: u64) -> bool {
+        let dropped_count =
+            self.seqs_and_block_numbers().take_while(|(_, entry_block)| *entry_block < block).count();
         self.block_offsets.copy_within(dropped_count.., 0);
         self.first_seq = self.first_seq.saturating_add(dropped_count as u64);
         self.entry_count -= dropped_count as u8;
@@ -73,32 +75,32 @@ impl IndexSpan {
 /// origin (node incarnation), the spans are sorted by sequence number and do not overlap.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct LogIndex {
-    spans: BTreeMap<Origin, VecDeque<IndexSpan>>,
+    spans_by_origin: BTreeMap<Origin, VecDeque<IndexSpan>>,
 }
 
 impl LogIndex {
     /// Records that the entry with the write ID `dot` is in the given log block. Does nothing if the entry is
     /// already indexed.
-    pub(in crate::engine) fn add(&mut self, dot: Dot, base_block: u64) {
-        let spans = self.spans.entry(dot.origin).or_default();
+    pub(in crate::engine) fn add_entry(&mut self, dot: Dot, base_block_number: u64) {
+        let spans = self.spans_by_origin.entry(dot.origin).or_default();
         let is_before = |span: &IndexSpan| span.first_seq <= dot.seq;
         // Fast path: an entry almost always follows the newest one.
         let at =
             if spans.back().is_none_or(is_before) { spans.len() } else { spans.partition_point(is_before) };
         let previous_span = at.checked_sub(1).and_then(|previous_span| spans.get_mut(previous_span));
-        let is_in_order = previous_span
+        let was_appended_in_order = previous_span
             .as_ref()
             .is_some_and(|previous_span| previous_span.last_seq() == dot.seq.wrapping_sub(1));
         if !previous_span.is_some_and(|previous_span| {
-            dot.seq <= previous_span.last_seq() || previous_span.try_push(dot.seq, base_block)
+            dot.seq <= previous_span.last_seq() || previous_span.try_push(dot.seq, base_block_number)
         }) {
             spans.insert(
                 at,
                 IndexSpan {
                     first_seq: dot.seq,
-                    base_block,
+                    base_block_number,
                     entry_count: 1,
-                    is_in_order,
+                    was_appended_in_order,
                     block_offsets: [0; SPAN_ENTRIES_MAX],
                 },
             );
@@ -106,55 +108,61 @@ impl LogIndex {
     }
 
     /// Prefetches the part of the index that the next entry from `origin` will update into the CPU cache.
-    pub(in crate::engine) fn prefetch(&self, origin: &Origin) {
-        if let Some(newest) = self.spans.get(origin).and_then(VecDeque::back) {
+    pub(in crate::engine) fn prefetch_newest_span(&self, origin: &Origin) {
+        if let Some(newest) = self.spans_by_origin.get(origin).and_then(VecDeque::back) {
             prefetch_index::prefetch_index(std::slice::from_ref(newest), 0);
         }
     }
 
     /// Returns the entries from `origin` whose sequence numbers are `seq` or higher, grouped into runs of
     /// consecutive entries that share a log block.
-    fn runs(&self, origin: &Origin, seq: u64) -> impl Iterator<Item = EntryRun> {
+    fn entry_runs_from_seq(&self, origin: &Origin, seq: u64) -> impl Iterator<Item = ConsecutiveEntries> {
         let spans = self
-            .spans
+            .spans_by_origin
             .get(origin)
             .map(|spans| spans.range(spans.partition_point(|it| it.last_seq() < seq)..));
         let entries = spans.into_iter().flatten().flat_map(|span| {
-            span.entries().map(|(seq, block)| (seq, block, span.is_in_order || seq > span.first_seq))
+            span.seqs_and_block_numbers().map(|(seq, block_number)| {
+                (seq, block_number, span.was_appended_in_order || seq > span.first_seq)
+            })
         });
         let mut entries = entries.skip_while(move |(entry_seq, ..)| *entry_seq < seq).peekable();
         std::iter::from_fn(move || {
-            let (first_seq, block, _) = entries.next()?;
+            let (first_seq, block_number, _) = entries.next()?;
             let mut last_seq = first_seq;
-            while entries.next_if(|next| *next == (last_seq + 1, block, true)).is_some() {
+            while entries.next_if(|next| *next == (last_seq + 1, block_number, true)).is_some() {
                 last_seq += 1;
             }
-            Some(EntryRun { first_seq, last_seq, block })
+            Some(ConsecutiveEntries { first_seq, last_seq, block_number })
         })
     }
 
     /// Returns the first entries from `origin` whose sequence numbers are `seq` or higher, as far as they are
     /// consecutive and share a log block.
-    pub(in crate::engine) fn first_run_from(&self, origin: &Origin, seq: u64) -> Option<EntryRun> {
-        self.runs(origin, seq).next()
+    pub(in crate::engine) fn first_entry_run_from_seq(
+        &self,
+        origin: &Origin,
+        seq: u64,
+    ) -> Option<ConsecutiveEntries> {
+        self.entry_runs_from_seq(origin, seq).next()
     }
 
     /// Returns the origins (node incarnations) that have entries in the log.
     pub(in crate::engine) fn origins(&self) -> impl Iterator<Item = Origin> {
-        self.spans.keys().copied()
+        self.spans_by_origin.keys().copied()
     }
 
     /// Returns the numbers of all blocks that contain indexed entries, newest first.
     pub(in crate::engine) fn blocks_newest_first(&self) -> impl Iterator<Item = u64> + use<> {
-        let entries = self.spans.values().flatten().flat_map(IndexSpan::entries);
+        let entries = self.spans_by_origin.values().flatten().flat_map(IndexSpan::seqs_and_block_numbers);
         entries.map(|(_, block)| block).collect::<BTreeSet<u64>>().into_iter().rev()
     }
 
     /// Drops the index entries whose block number is lower than `block`. Call this after the log has been
     /// truncated.
-    pub(in crate::engine) fn remove_before_block(&mut self, block: u64) {
-        self.spans.retain(|_, spans| {
-            spans.retain_mut(|span| span.retain_from_block(block));
+    pub(in crate::engine) fn remove_entries_before_block(&mut self, block: u64) {
+        self.spans_by_origin.retain(|_, spans| {
+            spans.retain_mut(|span| span.drop_entries_before_block(block));
             spans.shrink_to_fit();
             !spans.is_empty()
         });
@@ -171,7 +179,7 @@ mod tests {
     const ORIGIN: Origin = Origin { replica: ReplicaId(1), incarnation: 1 };
 
     fn add(index: &mut LogIndex, seq: u64, block: u64) {
-        index.add(Dot { origin: ORIGIN, seq }, block);
+        index.add_entry(Dot { origin: ORIGIN, seq }, block);
     }
 
     #[test]
@@ -180,10 +188,12 @@ mod tests {
         for (seq, block) in [(1, 1), (2, 1), (5, 1), (3, 2)] {
             add(&mut index, seq, block);
         }
-        assert_eq!(index.first_run_from(&ORIGIN, 4).map(|run| run.first_seq), Some(5));
+        assert_eq!(index.first_entry_run_from_seq(&ORIGIN, 4).map(|run| run.first_seq), Some(5));
         add(&mut index, 4, 3);
-        let blocks: Vec<_> =
-            index.runs(&ORIGIN, 2).map(|run| (run.first_seq, run.last_seq, run.block)).collect();
+        let blocks: Vec<_> = index
+            .entry_runs_from_seq(&ORIGIN, 2)
+            .map(|run| (run.first_seq, run.last_seq, run.block_number))
+            .collect();
         assert_eq!(blocks, [(2, 2, 1), (3, 3, 2), (4, 4, 3), (5, 5, 1)]);
     }
 
@@ -193,8 +203,9 @@ mod tests {
         for seq in 1..=6 {
             add(&mut index, seq, seq / 3);
         }
-        index.remove_before_block(1);
-        let from = |seq| index.first_run_from(&ORIGIN, seq).map(|run| (run.first_seq, run.last_seq));
+        index.remove_entries_before_block(1);
+        let from =
+            |seq| index.first_entry_run_from_seq(&ORIGIN, seq).map(|run| (run.first_seq, run.last_seq));
         assert_eq!((from(1), from(4), from(7)), (Some((3, 5)), Some((4, 5)), None));
     }
 
@@ -213,11 +224,11 @@ mod tests {
                 add(&mut index, seq, block);
                 model.entry(seq).or_insert(block);
                 if let Some(oldest) = kept.map(|kept| block.saturating_sub(kept)) {
-                    index.remove_before_block(oldest);
+                    index.remove_entries_before_block(oldest);
                     model.retain(|_, block| *block >= oldest);
                 }
             }
-            let found = index.runs(&ORIGIN, 0).flat_map(|run| (run.first_seq..=run.last_seq).map(move |seq| (seq, run.block)));
+            let found = index.entry_runs_from_seq(&ORIGIN, 0).flat_map(|run| (run.first_seq..=run.last_seq).map(move |seq| (seq, run.block_number)));
             prop_assert_eq!(found.collect::<Vec<_>>(), Vec::from_iter(model));
         }
     }

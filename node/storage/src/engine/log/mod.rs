@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 pub use block::LogEntry;
-pub(super) use block::{Block, EntryView};
-pub(super) use index::{EntryRun, LogIndex};
+pub(super) use block::{LogBlock, LogEntryView};
+pub(super) use index::{ConsecutiveEntries, LogIndex};
 pub use position::LogPosition;
 
 // Former names of the items above.
@@ -32,7 +32,7 @@ use crate::store::{Store, StoreError, Tree};
 
 /// The number of queued log blocks at which the writer is woken early, without waiting for its periodic sync
 /// or for a caller that needs a write. Waking it for every block would cost two thread switches each time.
-const WRITER_WAKE_BLOCKS: usize = 4;
+const QUEUED_BLOCKS_TO_WAKE_WRITER: usize = 4;
 
 /// How far the log writer has written and synced the log. Callers watch this to learn when their entries are
 /// on disk.
@@ -40,46 +40,46 @@ const WRITER_WAKE_BLOCKS: usize = 4;
 struct WriterProgress {
     /// The number of the first log block that is not yet written to the store. All earlier blocks are
     /// written.
-    written_below: u64,
+    first_unwritten_block: u64,
     /// The number of the first log block that is not yet synced to disk. All earlier blocks are synced.
-    synced_below: u64,
+    first_unsynced_block: u64,
     failure_reason: Option<Arc<str>>,
 }
 
 /// The log's mutable state, which one mutex protects.
 #[derive(Debug)]
 struct LogState {
-    open_block: Block,
-    write_queue: VecDeque<Arc<Block>>,
+    open_block: LogBlock,
+    blocks_to_write: VecDeque<Arc<LogBlock>>,
     /// A cache of the newest completed blocks, by block number. The oldest are evicted when the cache exceeds
     /// its memory limit.
-    recent_blocks: BTreeMap<u64, Arc<Block>>,
-    recent_bytes: usize,
+    recent_blocks: BTreeMap<u64, Arc<LogBlock>>,
+    recent_blocks_bytes: usize,
     /// The total size of the entries that are not yet written to the store, in bytes.
-    pending_bytes: usize,
+    unwritten_bytes: usize,
     /// The size of each block in the store in bytes, by block number.
     stored_block_sizes: BTreeMap<u64, u64>,
     disk_bytes: u64,
     /// The total bytes written to the store since startup.
-    written_bytes: u64,
-    write_requested: bool,
-    sync_requested: bool,
+    bytes_written_since_startup: u64,
+    is_write_requested: bool,
+    is_sync_requested: bool,
     has_failed: bool,
 }
 
 /// A node's replication log, which contains the entries of all its partitions.
-pub(super) struct Log {
+pub(super) struct ReplicationLog {
     state: Mutex<LogState>,
-    progress: watch::Sender<WriterProgress>,
+    writer_progress: watch::Sender<WriterProgress>,
     writer_wakeup: Notify,
-    entry_appended: Notify,
+    append_notify: Notify,
     block_bytes_max: usize,
-    pending_bytes_max: usize,
-    memory_bytes_max: usize,
+    unwritten_bytes_max: usize,
+    recent_blocks_bytes_max: usize,
     disk_bytes_max: u64,
 }
 
-impl Log {
+impl ReplicationLog {
     /// Creates a log that continues after the blocks that are already on disk. `stored_block_sizes` maps the
     /// numbers of those blocks to their sizes in bytes.
     pub(super) fn new(
@@ -88,30 +88,33 @@ impl Log {
         next_block: u64,
         hlc: u64,
     ) -> Self {
-        let progress =
-            WriterProgress { written_below: next_block, synced_below: next_block, failure_reason: None };
+        let progress = WriterProgress {
+            first_unwritten_block: next_block,
+            first_unsynced_block: next_block,
+            failure_reason: None,
+        };
         let disk_bytes = stored_block_sizes.values().sum();
-        let blocks = LogState {
-            open_block: Block::new(next_block, hlc),
-            write_queue: VecDeque::new(),
+        let log_state = LogState {
+            open_block: LogBlock::new(next_block, hlc),
+            blocks_to_write: VecDeque::new(),
             recent_blocks: BTreeMap::new(),
-            recent_bytes: 0,
-            pending_bytes: 0,
+            recent_blocks_bytes: 0,
+            unwritten_bytes: 0,
             stored_block_sizes,
             disk_bytes,
-            written_bytes: 0,
-            write_requested: false,
-            sync_requested: false,
+            bytes_written_since_startup: 0,
+            is_write_requested: false,
+            is_sync_requested: false,
             has_failed: false,
         };
         Self {
-            state: Mutex::new(blocks),
-            progress: watch::Sender::new(progress),
+            state: Mutex::new(log_state),
+            writer_progress: watch::Sender::new(progress),
             writer_wakeup: Notify::new(),
-            entry_appended: Notify::new(),
+            append_notify: Notify::new(),
             block_bytes_max: config.block_bytes_max,
-            pending_bytes_max: config.log_pending_bytes_max,
-            memory_bytes_max: config.log_memory_bytes_max,
+            unwritten_bytes_max: config.log_pending_bytes_max,
+            recent_blocks_bytes_max: config.log_memory_bytes_max,
             disk_bytes_max: config.log_disk_bytes_max,
         }
     }
@@ -121,66 +124,66 @@ impl Log {
     /// Each block header stores the highest timestamp so far. A timestamp above `hlc_max` came from a wrong
     /// clock, and is not carried forward into later headers. Otherwise, every restart would wait for the wall
     /// clock to reach that timestamp.
-    pub(super) fn append(&self, entry: EntryView<'_>, hlc: u64, hlc_max: u64) -> Result<u64, EngineError> {
-        let mut blocks = self.state.lock();
-        if blocks.has_failed {
+    pub(super) fn append(&self, entry: LogEntryView<'_>, hlc: u64, hlc_max: u64) -> Result<u64, EngineError> {
+        let mut log_state = self.state.lock();
+        if log_state.has_failed {
             return Err(self.failure_error());
         }
-        if blocks.open_block.highest_hlc > hlc_max && hlc <= hlc_max {
+        if log_state.open_block.highest_timestamp > hlc_max && hlc <= hlc_max {
             // The open block may contain a write with the too-high timestamp. Close it with its header
             // intact, and lower only the next block's timestamp.
-            self.close_open_block(&mut blocks);
-            blocks.open_block.highest_hlc = hlc;
+            self.close_open_block(&mut log_state);
+            log_state.open_block.highest_timestamp = hlc;
         }
         let bytes = entry.memory_bytes();
-        blocks.open_block.push(entry);
-        blocks.pending_bytes += bytes;
-        blocks.open_block.highest_hlc = blocks.open_block.highest_hlc.max(hlc);
-        let number = blocks.open_block.number;
-        let is_full = blocks.open_block.memory_bytes() >= self.block_bytes_max;
+        log_state.open_block.push(entry);
+        log_state.unwritten_bytes += bytes;
+        log_state.open_block.highest_timestamp = log_state.open_block.highest_timestamp.max(hlc);
+        let number = log_state.open_block.number;
+        let is_full = log_state.open_block.memory_bytes() >= self.block_bytes_max;
         if is_full {
-            self.close_open_block(&mut blocks);
+            self.close_open_block(&mut log_state);
         }
-        let should_wake_writer = is_full && blocks.write_queue.len() >= WRITER_WAKE_BLOCKS;
-        drop(blocks);
+        let should_wake_writer = is_full && log_state.blocks_to_write.len() >= QUEUED_BLOCKS_TO_WAKE_WRITER;
+        drop(log_state);
         if should_wake_writer {
             self.writer_wakeup.notify_one();
         }
-        self.entry_appended.notify_waiters();
+        self.append_notify.notify_waiters();
         Ok(number)
     }
 
     /// Ends the current log block unless it is empty, and returns the number of the block that will receive
     /// the next entry.
     pub(super) fn start_new_block(&self) -> u64 {
-        let mut blocks = self.state.lock();
-        self.close_open_block(&mut blocks);
-        blocks.open_block.number
+        let mut log_state = self.state.lock();
+        self.close_open_block(&mut log_state);
+        log_state.open_block.number
     }
 
-    fn close_open_block(&self, blocks: &mut LogState) {
-        if blocks.open_block.is_empty() {
+    fn close_open_block(&self, log_state: &mut LogState) {
+        if log_state.open_block.is_empty() {
             return;
         }
-        let block = Arc::new(blocks.open_block.close());
-        blocks.recent_bytes += block.memory_bytes();
-        blocks.recent_blocks.insert(block.number, Arc::clone(&block));
-        blocks.write_queue.push_back(block);
+        let block = Arc::new(log_state.open_block.finish_and_start_next());
+        log_state.recent_blocks_bytes += block.memory_bytes();
+        log_state.recent_blocks.insert(block.number, Arc::clone(&block));
+        log_state.blocks_to_write.push_back(block);
     }
 
     /// Applies backpressure by waiting until the size of the unwritten entries is below its limit.
-    pub(super) async fn wait_for_capacity(&self) -> Result<(), EngineError> {
-        if self.has_capacity() {
+    pub(super) async fn wait_for_buffer_capacity(&self) -> Result<(), EngineError> {
+        if self.has_buffer_capacity() {
             return Ok(());
         }
-        let mut progress = self.progress.subscribe();
+        let mut progress = self.writer_progress.subscribe();
         loop {
             // Mark the progress as seen before checking the capacity, so that a write that completes in
             // between still wakes `changed`.
             if let Some(failed) = &progress.borrow_and_update().failure_reason {
                 return Err(EngineError::not_ready(failed.as_ref()));
             }
-            if self.has_capacity() {
+            if self.has_buffer_capacity() {
                 return Ok(());
             }
             self.writer_wakeup.notify_one();
@@ -191,9 +194,9 @@ impl Log {
     }
 
     /// Returns whether the log has not failed and the size of its unwritten entries is below the limit.
-    pub(super) fn has_capacity(&self) -> bool {
-        let blocks = self.state.lock();
-        !blocks.has_failed && blocks.pending_bytes < self.pending_bytes_max
+    pub(super) fn has_buffer_capacity(&self) -> bool {
+        let log_state = self.state.lock();
+        !log_state.has_failed && log_state.unwritten_bytes < self.unwritten_bytes_max
     }
 
     /// Waits until `block` is synced to disk.
@@ -202,8 +205,8 @@ impl Log {
     }
 
     /// Returns the number of the first block that is not yet synced to disk.
-    pub(super) fn synced_below(&self) -> u64 {
-        self.progress.borrow().synced_below
+    pub(super) fn first_unsynced_block(&self) -> u64 {
+        self.writer_progress.borrow().first_unsynced_block
     }
 
     /// Waits until `block` is written to the store, though not necessarily synced.
@@ -213,14 +216,14 @@ impl Log {
 
     async fn wait_for_block(&self, block: u64, sync: bool) -> Result<(), EngineError> {
         let is_reached = |progress: &WriterProgress| {
-            (if sync { progress.synced_below } else { progress.written_below }) > block
+            (if sync { progress.first_unsynced_block } else { progress.first_unwritten_block }) > block
         };
-        let mut progress = self.progress.subscribe();
+        let mut progress = self.writer_progress.subscribe();
         if !is_reached(&progress.borrow()) {
-            let mut blocks = self.state.lock();
-            blocks.sync_requested |= sync;
-            blocks.write_requested = true;
-            drop(blocks);
+            let mut log_state = self.state.lock();
+            log_state.is_sync_requested |= sync;
+            log_state.is_write_requested = true;
+            drop(log_state);
             self.writer_wakeup.notify_one();
         }
         let reached = progress.wait_for(|now| now.failure_reason.is_some() || is_reached(now)).await;
@@ -236,18 +239,18 @@ impl Log {
 
     /// Returns the number of the newest log block that contains entries. If the log has no entries, returns
     /// the number just before that of the block that is being filled.
-    pub(super) fn newest_block(&self) -> Option<u64> {
-        let blocks = self.state.lock();
-        if blocks.open_block.is_empty() {
-            blocks.open_block.number.checked_sub(1)
+    pub(super) fn newest_block_number(&self) -> Option<u64> {
+        let log_state = self.state.lock();
+        if log_state.open_block.is_empty() {
+            log_state.open_block.number.checked_sub(1)
         } else {
-            Some(blocks.open_block.number)
+            Some(log_state.open_block.number)
         }
     }
 
     /// Waits until the log writer is woken early, because a caller needs a write or a sync, or several blocks
     /// are queued.
-    pub(super) async fn wait_for_work(&self) {
+    pub(super) async fn wait_for_writer_wakeup(&self) {
         self.writer_wakeup.notified().await;
     }
 
@@ -255,14 +258,14 @@ impl Log {
     /// the disk's contents are unknown after a failed write or sync.
     pub(super) fn mark_failed(&self, detail: &str) {
         self.state.lock().has_failed = true;
-        self.progress.send_modify(|progress| {
+        self.writer_progress.send_modify(|progress| {
             progress.failure_reason.get_or_insert_with(|| detail.into());
         });
     }
 
     /// Returns a not-ready error with the reason if the log has failed.
     pub(super) fn check_health(&self) -> Result<(), EngineError> {
-        match &self.progress.borrow().failure_reason {
+        match &self.writer_progress.borrow().failure_reason {
             Some(detail) => Err(EngineError::not_ready(detail.as_ref())),
             None => Ok(()),
         }
@@ -271,7 +274,7 @@ impl Log {
     /// Waits until the log fails or is shut down.
     pub(super) async fn wait_for_failure(&self) {
         // The sender lives as long as the log.
-        let _ = self.progress.subscribe().wait_for(|progress| progress.failure_reason.is_some()).await;
+        let _ = self.writer_progress.subscribe().wait_for(|progress| progress.failure_reason.is_some()).await;
     }
 
     fn failure_error(&self) -> EngineError {
@@ -279,39 +282,39 @@ impl Log {
     }
 
     /// Returns the log block with the given number, if it is still in memory.
-    pub(super) fn cached_block(&self, number: u64) -> Option<Arc<Block>> {
-        let blocks = self.state.lock();
-        if number == blocks.open_block.number {
-            return Some(Arc::new(blocks.open_block.clone()));
+    pub(super) fn cached_block(&self, number: u64) -> Option<Arc<LogBlock>> {
+        let log_state = self.state.lock();
+        if number == log_state.open_block.number {
+            return Some(Arc::new(log_state.open_block.clone()));
         }
-        blocks.recent_blocks.get(&number).cloned()
+        log_state.recent_blocks.get(&number).cloned()
     }
 
     /// Returns the total bytes written to disk since startup.
-    pub(super) fn written_bytes(&self) -> u64 {
-        self.state.lock().written_bytes
+    pub(super) fn bytes_written_since_startup(&self) -> u64 {
+        self.state.lock().bytes_written_since_startup
     }
 
     /// Returns whether the log exceeds its size limit on disk.
-    pub(super) fn is_too_large(&self) -> bool {
+    pub(super) fn exceeds_disk_limit(&self) -> bool {
         self.state.lock().disk_bytes > self.disk_bytes_max
     }
 
     /// Returns the log's size on disk and the size of its unwritten entries, both in bytes.
-    pub(super) fn disk_and_pending_bytes(&self) -> (u64, usize) {
-        let blocks = self.state.lock();
-        (blocks.disk_bytes, blocks.pending_bytes)
+    pub(super) fn disk_and_unwritten_bytes(&self) -> (u64, usize) {
+        let log_state = self.state.lock();
+        (log_state.disk_bytes, log_state.unwritten_bytes)
     }
 }
 
 /// Reads and decodes a block from the store. Returns `None` if the block does not exist.
-pub(super) fn read_block(store: &dyn Store, number: u64) -> Result<Option<Block>, StoreError> {
+pub(super) fn read_block(store: &dyn Store, number: u64) -> Result<Option<LogBlock>, StoreError> {
     let Some(bytes) = store.get(Tree::Log, &BlockKey(number).encode())? else { return Ok(None) };
     decode_block(number, bytes).map(Some)
 }
 
-pub(super) fn decode_block(number: u64, bytes: Vec<u8>) -> Result<Block, StoreError> {
-    Block::decode(number, &bytes).map_err(|error| StoreError::Corrupt {
+pub(super) fn decode_block(number: u64, bytes: Vec<u8>) -> Result<LogBlock, StoreError> {
+    LogBlock::decode(number, &bytes).map_err(|error| StoreError::Corrupt {
         place: format!("log block {number}"),
         detail: error.to_string(),
     })

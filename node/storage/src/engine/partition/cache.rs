@@ -9,17 +9,17 @@ use sojourn_model::session::{Key, Origin};
 use super::PartitionState;
 
 /// The memory that a cached record uses in addition to its encoded state, in bytes.
-pub(in crate::engine) const SLOT_OVERHEAD_BYTES: usize = 96;
+pub(in crate::engine) const CACHE_SLOT_OVERHEAD_BYTES: usize = 96;
 
 /// The maximum number of cache entries that one eviction attempt examines.
-pub(in crate::engine) const EVICTION_STEPS_MAX: usize = 16;
+pub(in crate::engine) const SLOTS_EXAMINED_PER_EVICTION_MAX: usize = 16;
 
 /// The cache entry for one record.
 #[derive(Debug, Default)]
 pub(super) struct CacheSlot {
     /// The encoded record, or `None` if the record does not exist. The store may still contain a removed
     /// record until the next checkpoint.
-    pub(super) state: Option<Bytes>,
+    pub(super) encoded_record: Option<Bytes>,
     /// Whether the slot has changes that are not yet in the store, and therefore must not be evicted.
     pub(super) is_pinned: bool,
     /// Whether the next checkpoint must write this record.
@@ -28,12 +28,12 @@ pub(super) struct CacheSlot {
     pub(super) is_recently_used: bool,
     /// Whether the partition's digest still lacks this record's hash. Hashing is postponed for records that
     /// are large or change repeatedly, because the digest is not needed after every change.
-    pub(super) is_unhashed: bool,
+    pub(super) is_hash_pending: bool,
 }
 
 impl CacheSlot {
     pub(super) fn memory_bytes(&self) -> usize {
-        SLOT_OVERHEAD_BYTES + self.state.as_ref().map_or(0, Bytes::len)
+        CACHE_SLOT_OVERHEAD_BYTES + self.encoded_record.as_ref().map_or(0, Bytes::len)
     }
 }
 
@@ -44,17 +44,17 @@ impl PartitionState {
     /// Records that the running checkpoint is writing do not count as dirty. If they did, large records could
     /// use up `dirty_bytes_max` while they are written, and checkpoints would run back to back.
     pub(in crate::engine) fn cached_and_dirty_bytes(&self) -> (usize, usize) {
-        (self.slots_bytes, self.dirty_bytes)
+        (self.cache_bytes, self.dirty_bytes)
     }
 
     /// Returns whether the store contains records that are not cached.
     pub(in crate::engine) fn has_uncached_records(&self) -> bool {
-        self.digest.records > self.cached_count
+        self.digest.records > self.cached_record_count
     }
 
     /// Returns the number of records that have been evicted so far.
     pub(in crate::engine) fn eviction_count(&self) -> u64 {
-        self.eviction_history.count()
+        self.eviction_history.total_evictions()
     }
 
     /// Returns whether a record in the key range `(after, end]` may have been evicted since `eviction_count`
@@ -71,41 +71,43 @@ impl PartitionState {
     }
 
     pub(in crate::engine) fn prefetch_slot(&self, key: &Key) {
-        self.slots.prefetch(key);
+        self.cache_slots.prefetch(key);
     }
 
     /// Loads the partition's bookkeeping that the next write from `origin` will update into the CPU cache.
     /// The record itself is not loaded.
-    pub(in crate::engine) fn prefetch_write(&self, origin: &Origin) {
-        self.log_index.prefetch(origin);
+    pub(in crate::engine) fn prefetch_for_write(&self, origin: &Origin) {
+        self.log_index.prefetch_newest_span(origin);
         // `black_box` keeps the compiler from removing these reads, whose only purpose is to load the cache
         // lines.
         black_box((
             self.last_assigned_seq(origin),
             self.cached_and_dirty_bytes(),
             self.digest.records,
-            self.oldest_dirty_block,
+            self.oldest_uncheckpointed_block,
         ));
     }
 
     /// Adds a slot to the cache. `key` must not have a slot yet.
     pub(super) fn insert_slot(&mut self, key: Key, slot: CacheSlot) {
-        self.slots_bytes += slot.memory_bytes();
-        self.cached_count += u64::from(slot.state.is_some());
-        self.slots.get_or_insert_with(key, || slot);
+        self.cache_bytes += slot.memory_bytes();
+        self.cached_record_count += u64::from(slot.encoded_record.is_some());
+        self.cache_slots.get_or_insert_with(key, || slot);
     }
 
     fn subtract_slot_from_totals(&mut self, slot: &CacheSlot) {
-        self.slots_bytes -= slot.memory_bytes();
-        self.cached_count -= u64::from(slot.state.is_some());
+        self.cache_bytes -= slot.memory_bytes();
+        self.cached_record_count -= u64::from(slot.encoded_record.is_some());
     }
 
-    /// Tries to evict one record with the CLOCK algorithm, examining at most `EVICTION_STEPS_MAX` slots.
+    /// Tries to evict one record with the CLOCK algorithm, examining at most `SLOTS_EXAMINED_PER_EVICTION_MAX` slots.
     /// Returns the number of bytes freed.
-    pub(in crate::engine) fn evict_one(&mut self) -> usize {
+    pub(in crate::engine) fn try_evict_one_record(&mut self) -> usize {
         let mut victim = None;
         let mut cursor = None;
-        for (key, slot) in self.slots.iter_mut_after(self.eviction_cursor).take(EVICTION_STEPS_MAX) {
+        for (key, slot) in
+            self.cache_slots.iter_mut_after(self.eviction_cursor).take(SLOTS_EXAMINED_PER_EVICTION_MAX)
+        {
             cursor = Some(*key);
             // A recently used slot gets a second chance: its flag is cleared, and the next pass can evict it.
             if !slot.is_pinned && !std::mem::take(&mut slot.is_recently_used) {
@@ -118,10 +120,10 @@ impl PartitionState {
     }
 
     pub(super) fn evict_slot(&mut self, key: &Key) -> usize {
-        let Some(slot) = self.slots.remove(key) else { return 0 };
+        let Some(slot) = self.cache_slots.remove(key) else { return 0 };
         self.subtract_slot_from_totals(&slot);
-        self.deltas.remove(key);
-        self.eviction_history.add(*key);
+        self.delta_tracker.untrack_record(key);
+        self.eviction_history.add_evicted_key(*key);
         slot.memory_bytes()
     }
 
@@ -131,6 +133,6 @@ impl PartitionState {
         &self,
         after: Option<Key>,
     ) -> impl Iterator<Item = (Key, Option<Bytes>)> + '_ {
-        self.slots.iter_after(after).map(|(key, slot)| (*key, slot.state.clone()))
+        self.cache_slots.iter_after(after).map(|(key, slot)| (*key, slot.encoded_record.clone()))
     }
 }

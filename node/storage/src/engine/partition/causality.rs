@@ -17,43 +17,62 @@ impl PartitionState {
         key: &Key,
         now: impl FnOnce() -> Duration,
     ) -> VersionVector {
-        let mut seen = self.vectors.highest_received();
-        self.ahead_of_log.add_writes_for_record(key, &mut seen, self.vectors.contiguous(), now);
+        let mut seen = self.received_dots.highest_received_seqs();
+        self.writes_ahead_of_log.extend_vector_for_record(
+            key,
+            &mut seen,
+            self.received_dots.contiguous_vector(),
+            now,
+        );
         seen
     }
 
     /// Returns a version vector that covers every write that any record in the partition may contain.
     pub(in crate::engine) fn writes_visible_in_partition(&self, now: Duration) -> VersionVector {
-        let mut seen = self.vectors.highest_received();
-        self.ahead_of_log.add_writes_for_all_records(&mut seen, self.vectors.contiguous(), now);
+        let mut seen = self.received_dots.highest_received_seqs();
+        self.writes_ahead_of_log.extend_vector_for_all_records(
+            &mut seen,
+            self.received_dots.contiguous_vector(),
+            now,
+        );
         seen
     }
 
     /// Returns whether the record at `key` is at least as new as the version vector `required`, meaning that
     /// it contains every write to that record that the vector covers.
-    pub(in crate::engine) fn record_covers(&self, key: &Key, required: &VersionVector, now_ms: u64) -> bool {
-        self.vectors.covers(required, now_ms)
+    pub(in crate::engine) fn is_record_up_to_date(
+        &self,
+        key: &Key,
+        required: &VersionVector,
+        now_ms: u64,
+    ) -> bool {
+        self.received_dots.has_received_all(required, now_ms)
             || self
-                .ahead_of_log
-                .unconfirmed_writes(key, required)
-                .is_some_and(|unconfirmed| self.vectors.covers(&unconfirmed, now_ms))
+                .writes_ahead_of_log
+                .writes_not_known_in_record(key, required)
+                .is_some_and(|unconfirmed| self.received_dots.has_received_all(&unconfirmed, now_ms))
     }
 
     /// Tracks the writes that merging a peer's full state brought into the record at `key`. The first of
     /// `vectors` covers the writes that the state definitely contains, and the second covers those that it
     /// may contain.
-    pub(in crate::engine) fn record_state_merge(
+    pub(in crate::engine) fn track_merged_peer_state(
         &mut self,
         key: Key,
         vectors: (&VersionVector, &VersionVector),
         now: Duration,
     ) {
-        self.ahead_of_log.record_merge(key, vectors, self.vectors.contiguous(), now);
+        self.writes_ahead_of_log.track_merged_state(
+            key,
+            vectors,
+            self.received_dots.contiguous_vector(),
+            now,
+        );
     }
 
     /// Tracks the writes in a batch of records that a peer has copied to this node. Call this before merging
     /// the batch. `seen` covers all writes that the records may contain.
-    pub(in crate::engine) fn record_incoming_transfer(&mut self, seen: &VersionVector, now: Duration) {
-        self.ahead_of_log.record_transfer(seen, self.vectors.contiguous(), now);
+    pub(in crate::engine) fn track_incoming_transfer(&mut self, seen: &VersionVector, now: Duration) {
+        self.writes_ahead_of_log.track_transfer(seen, self.received_dots.contiguous_vector(), now);
     }
 }

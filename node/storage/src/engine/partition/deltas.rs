@@ -32,18 +32,18 @@ pub(in crate::engine) struct FieldNames {
 
 /// How a large record differs from its last full copy in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::engine) struct DeltaState {
+pub(in crate::engine) struct RecordDeltaState {
     pub(in crate::engine) change_scope: ChangeScope,
     /// Whether the store has a delta for the record, which contains the fields that changed after its last
     /// full copy.
-    pub(in crate::engine) has_delta: bool,
+    pub(in crate::engine) has_stored_delta: bool,
 }
 
 /// Tracks how each large cached record differs from its full copy in the store, so that a checkpoint can
 /// write only the changed fields.
 #[derive(Debug, Default)]
 pub(super) struct DeltaTracker {
-    by_key: BTreeMap<Key, DeltaState>,
+    delta_state_by_key: BTreeMap<Key, RecordDeltaState>,
 }
 
 impl Default for ChangeScope {
@@ -66,7 +66,7 @@ impl ChangeScope {
 
     fn from_fragment(fragment: &Session) -> Self {
         EntrySelection::from_fragment(fragment)
-            .map_or(Self::WholeRecord, |parts| Self::Fields(FieldNames::from_parts(&parts)))
+            .map_or(Self::WholeRecord, |parts| Self::Fields(FieldNames::from_selection(&parts)))
     }
 
     fn merge(&mut self, other: Self) {
@@ -79,7 +79,7 @@ impl ChangeScope {
 }
 
 impl FieldNames {
-    fn from_parts(parts: &EntrySelection<'_>) -> Self {
+    fn from_selection(parts: &EntrySelection<'_>) -> Self {
         let names = |names: &[&str]| names.iter().map(|name| Name::from(*name)).collect();
         Self {
             attributes: names(&parts.attributes),
@@ -89,7 +89,7 @@ impl FieldNames {
     }
 
     /// Converts the names to an `EntrySelection`, which is used to decode only these fields of a record.
-    pub(in crate::engine) fn to_parts(&self) -> EntrySelection<'_> {
+    pub(in crate::engine) fn to_selection(&self) -> EntrySelection<'_> {
         fn as_strs(names: &BTreeSet<Name>) -> Vec<&str> {
             names.iter().map(|name| &**name).collect()
         }
@@ -97,7 +97,7 @@ impl FieldNames {
             attributes: as_strs(&self.attributes),
             counters: as_strs(&self.counters),
             sets: as_strs(&self.sets),
-            members: None,
+            set_members: None,
         }
     }
 
@@ -108,13 +108,13 @@ impl FieldNames {
     }
 }
 
-impl DeltaState {
+impl RecordDeltaState {
     /// Returns the delta state of a record that has no unsaved changes. `delta` contains the changed fields
     /// that are stored next to the record's full copy, if there are any.
     pub(in crate::engine) fn from_stored_delta(delta: Option<&Session>) -> Self {
         Self {
             change_scope: delta.map_or_else(ChangeScope::default, ChangeScope::from_fragment),
-            has_delta: delta.is_some(),
+            has_stored_delta: delta.is_some(),
         }
     }
 }
@@ -122,56 +122,62 @@ impl DeltaState {
 impl DeltaTracker {
     /// Starts tracking a record that was loaded from the store. Does nothing if `delta_state` is `None`,
     /// which means that the record is small.
-    pub(super) fn record_loaded(&mut self, key: Key, base: Option<DeltaState>) {
-        if let Some(base) = base {
-            self.by_key.insert(key, base);
+    pub(super) fn track_loaded_record(&mut self, key: Key, delta_state: Option<RecordDeltaState>) {
+        if let Some(delta_state) = delta_state {
+            self.delta_state_by_key.insert(key, delta_state);
         }
     }
 
     /// Marks a record's stored data as corrupt, so that the next checkpoint rewrites the whole record and
     /// removes any separately stored changes.
-    pub(super) fn mark_corrupt(&mut self, key: Key) {
-        self.by_key.insert(key, DeltaState { change_scope: ChangeScope::WholeRecord, has_delta: true });
+    pub(super) fn mark_record_corrupt(&mut self, key: Key) {
+        self.delta_state_by_key
+            .insert(key, RecordDeltaState { change_scope: ChangeScope::WholeRecord, has_stored_delta: true });
     }
 
-    pub(super) fn record_change(&mut self, key: &Key, changed: ChangeScope) {
-        if let Some(base) = self.by_key.get_mut(key) {
-            base.change_scope.merge(changed);
+    pub(super) fn track_change(&mut self, key: &Key, changed: ChangeScope) {
+        if let Some(delta_state) = self.delta_state_by_key.get_mut(key) {
+            delta_state.change_scope.merge(changed);
         }
     }
 
     /// Adds the attributes in `names` to the changed fields of the record at `key`.
-    pub(super) fn record_overwrite<'n>(&mut self, key: &Key, names: impl Iterator<Item = &'n str>) {
-        if let Some(DeltaState { change_scope: ChangeScope::Fields(entries), .. }) = self.by_key.get_mut(key)
+    pub(super) fn track_overwritten_attributes<'n>(
+        &mut self,
+        key: &Key,
+        names: impl Iterator<Item = &'n str>,
+    ) {
+        if let Some(RecordDeltaState { change_scope: ChangeScope::Fields(entries), .. }) =
+            self.delta_state_by_key.get_mut(key)
         {
             entries.attributes.extend(names.map(Name::from));
         }
     }
 
     /// Stops tracking a record that was evicted from the cache.
-    pub(super) fn remove(&mut self, key: &Key) {
-        self.by_key.remove(key);
+    pub(super) fn untrack_record(&mut self, key: &Key) {
+        self.delta_state_by_key.remove(key);
     }
 
     /// Returns how a record differs from its full copy in the store, for the checkpoint that is starting.
     /// Changes from now on are tracked for the next checkpoint.
-    pub(super) fn take_for_checkpoint(&mut self, key: Key, is_large: bool) -> Option<DeltaState> {
-        let taken = self.by_key.remove(&key);
+    pub(super) fn take_state_for_checkpoint(&mut self, key: Key, is_large: bool) -> Option<RecordDeltaState> {
+        let taken = self.delta_state_by_key.remove(&key);
         // Assume that the checkpoint writes the record in full. If it writes a delta instead,
         // `on_delta_written` corrects this state.
         if is_large {
-            self.by_key.insert(key, DeltaState::from_stored_delta(None));
+            self.delta_state_by_key.insert(key, RecordDeltaState::from_stored_delta(None));
         }
         taken
     }
 
     /// Notes that a checkpoint wrote only the fields in `fields` (a delta) instead of the whole record.
-    pub(super) fn record_delta_written(&mut self, key: &Key, entries: FieldNames) {
-        let Some(base) = self.by_key.get_mut(key) else { return };
-        base.has_delta = true;
+    pub(super) fn on_delta_written(&mut self, key: &Key, fields: FieldNames) {
+        let Some(delta_state) = self.delta_state_by_key.get_mut(key) else { return };
+        delta_state.has_stored_delta = true;
         if !sojourn_model::injected_bug!(DeltaForgetsTheLast) {
             // The next delta replaces this one in the store, so it must contain these fields too.
-            base.change_scope.merge(ChangeScope::Fields(entries));
+            delta_state.change_scope.merge(ChangeScope::Fields(fields));
         }
     }
 }

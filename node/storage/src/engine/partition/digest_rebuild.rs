@@ -13,32 +13,32 @@ use crate::engine::digest::PartitionDigest;
 /// which cannot be subtracted without the lost state.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::engine) struct DigestRebuild {
-    last_key: Option<Key>,
-    digest: PartitionDigest,
+    last_scanned_key: Option<Key>,
+    digest_so_far: PartitionDigest,
 }
 
 impl DigestRebuild {
     /// Returns the last key that the rebuild covers, or `None` if it has not processed a page yet.
-    pub(in crate::engine) fn last_key(&self) -> Option<Key> {
-        self.last_key
+    pub(in crate::engine) fn last_scanned_key(&self) -> Option<Key> {
+        self.last_scanned_key
     }
 
     /// Applies a record's change to the digest that is being rebuilt. Records beyond `last_scanned_key` are
     /// ignored, because the rebuild will read their latest state later.
-    pub(in crate::engine) fn apply_change(
+    pub(in crate::engine) fn apply_record_change(
         &mut self,
         key: &Key,
         old_state: Option<&Bytes>,
         new_state: Option<&Bytes>,
     ) {
-        if self.last_key.is_none_or(|upto| *key > upto) {
+        if self.last_scanned_key.is_none_or(|upto| *key > upto) {
             return;
         }
         if let Some(old_state) = old_state {
-            self.digest.remove(key, old_state);
+            self.digest_so_far.remove_record(key, old_state);
         }
         if let Some(new_state) = new_state {
-            self.digest.add(key, new_state);
+            self.digest_so_far.add_record(key, new_state);
         }
     }
 
@@ -50,9 +50,9 @@ impl DigestRebuild {
         end: Option<Key>,
     ) -> Option<PartitionDigest> {
         for (key, state) in records {
-            self.digest.add(key, state);
+            self.digest_so_far.add_record(key, state);
         }
-        self.last_key = end;
-        end.is_none().then_some(self.digest)
+        self.last_scanned_key = end;
+        end.is_none().then_some(self.digest_so_far)
     }
 }

@@ -10,56 +10,56 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
-use sojourn_model::session::epoch::ends_any_session;
+use sojourn_model::session::epoch::contains_any_logout;
 use sojourn_model::session::{DecodeLimits, Key};
 
 /// The size of the Bloom filter in 64-bit words (1 MiB). With logouts from a million principals since
 /// startup, the false positive rate is about 5%.
-const FILTER_WORDS: usize = 1 << 17;
+const BLOOM_FILTER_WORD_COUNT: usize = 1 << 17;
 
 /// The number of counters that track record changes. Records are mapped to counters by hash, so several
 /// records share each counter.
-const REVISION_COUNTERS: usize = 1 << 10;
+const REVISION_COUNTER_COUNT: usize = 1 << 10;
 
 /// A lock-free summary of the global partition, which stores policies and global logouts. It shows whether a
 /// record may contain a logout, and whether a record may have changed.
 #[derive(Debug)]
-pub struct GlobalFilter {
+pub struct GlobalPartitionFilter {
     /// A Bloom filter of the keys whose records contain a logout, or lack writes that might include one.
-    logout_bloom: Vec<AtomicU64>,
+    logout_bloom_filter: Vec<AtomicU64>,
     /// Whether all records that were on disk at startup have been added to the filter.
-    is_complete: AtomicBool,
-    revisions: Vec<AtomicU64>,
+    covers_all_records: AtomicBool,
+    revision_counters: Vec<AtomicU64>,
 }
 
-impl Default for GlobalFilter {
+impl Default for GlobalPartitionFilter {
     fn default() -> Self {
         let zeros = |count| std::iter::repeat_with(AtomicU64::default).take(count).collect();
         Self {
-            logout_bloom: zeros(FILTER_WORDS),
-            is_complete: AtomicBool::new(false),
-            revisions: zeros(REVISION_COUNTERS),
+            logout_bloom_filter: zeros(BLOOM_FILTER_WORD_COUNT),
+            covers_all_records: AtomicBool::new(false),
+            revision_counters: zeros(REVISION_COUNTER_COUNT),
         }
     }
 }
 
-impl GlobalFilter {
+impl GlobalPartitionFilter {
     /// Returns whether the record at `key` may contain a logout. If this returns false, the record either
     /// does not exist or contains no logout.
-    pub fn may_end_sessions(&self, key: &Key) -> bool {
-        let (word, bits) = self.word_and_mask(key);
-        !self.is_complete.load(SeqCst) || word.load(SeqCst) & bits == bits
+    pub fn may_contain_logout(&self, key: &Key) -> bool {
+        let (word, bits) = self.bloom_word_and_mask(key);
+        !self.covers_all_records.load(SeqCst) || word.load(SeqCst) & bits == bits
     }
 
     /// Returns a counter that increases whenever the record at `key` changes. It can also increase when other
     /// records change.
-    pub fn revision(&self, key: &Key) -> u64 {
-        self.revisions[hash(key) % REVISION_COUNTERS].load(SeqCst)
+    pub fn record_revision(&self, key: &Key) -> u64 {
+        self.revision_counters[key_hash(key) % REVISION_COUNTER_COUNT].load(SeqCst)
     }
 
     /// Adds a scanned or changed record to the Bloom filter if it contains a logout or cannot be decoded.
-    pub(super) fn add_record(&self, key: &Key, state: &Bytes) {
-        if !matches!(ends_any_session(state, &DecodeLimits::default()), Ok(false))
+    pub(super) fn add_record_if_it_has_logout(&self, key: &Key, state: &Bytes) {
+        if !matches!(contains_any_logout(state, &DecodeLimits::default()), Ok(false))
             && !sojourn_model::injected_bug!(FilterMissesLogouts)
         {
             self.add_key(key);
@@ -74,34 +74,34 @@ impl GlobalFilter {
     }
 
     pub(super) fn bump_revision(&self, key: &Key) {
-        self.revisions[hash(key) % REVISION_COUNTERS].fetch_add(1, SeqCst);
+        self.revision_counters[key_hash(key) % REVISION_COUNTER_COUNT].fetch_add(1, SeqCst);
     }
 
     /// Increments every revision counter. This is needed when the partition drops all of its records.
     pub(super) fn bump_all_revisions(&self) {
-        for revision in &self.revisions {
+        for revision in &self.revision_counters {
             revision.fetch_add(1, SeqCst);
         }
     }
 
     /// Marks the filter as covering all records, so that it can start ruling keys out.
-    pub(super) fn mark_complete(&self) {
-        self.is_complete.store(true, SeqCst);
+    pub(super) fn mark_all_records_added(&self) {
+        self.covers_all_records.store(true, SeqCst);
     }
 
     fn add_key(&self, key: &Key) {
-        let (word, bits) = self.word_and_mask(key);
+        let (word, bits) = self.bloom_word_and_mask(key);
         word.fetch_or(bits, SeqCst);
     }
 
-    fn word_and_mask(&self, key: &Key) -> (&AtomicU64, u64) {
+    fn bloom_word_and_mask(&self, key: &Key) -> (&AtomicU64, u64) {
         let bits = key.0[8..11].iter().fold(0, |bits, byte| bits | 1 << (byte % 64));
-        (&self.logout_bloom[hash(key) % FILTER_WORDS], bits)
+        (&self.logout_bloom_filter[key_hash(key) % BLOOM_FILTER_WORD_COUNT], bits)
     }
 }
 
 /// Returns the low bits of `key`. They already come from a keyed hash, so no further hashing is needed.
-fn hash(key: &Key) -> usize {
+fn key_hash(key: &Key) -> usize {
     u128::from_be_bytes(key.0) as usize
 }
 
@@ -115,21 +115,21 @@ mod tests {
 
     #[test]
     fn rules_out_keys_only_when_complete_and_never_incomplete_records() {
-        let filter = GlobalFilter::default();
+        let filter = GlobalPartitionFilter::default();
         (0..1_000).for_each(|number| filter.add_incomplete_record(&key(number)));
-        filter.add_record(&key(1_000), &Bytes::from_static(b"malformed"));
-        let may_end = || (0..5_000).filter(|number| filter.may_end_sessions(&key(*number)));
+        filter.add_record_if_it_has_logout(&key(1_000), &Bytes::from_static(b"malformed"));
+        let may_end = || (0..5_000).filter(|number| filter.may_contain_logout(&key(*number)));
         assert_eq!(may_end().count(), 5_000);
-        filter.mark_complete();
+        filter.mark_all_records_added();
         assert!(may_end().eq(0..=1_000));
     }
 
     #[test]
     fn every_change_increments_the_revision() {
-        let filter = GlobalFilter::default();
+        let filter = GlobalPartitionFilter::default();
         filter.bump_revision(&key(1));
         filter.add_incomplete_record(&key(1));
         filter.bump_all_revisions();
-        assert_eq!((filter.revision(&key(1)), filter.revision(&key(2))), (3, 1));
+        assert_eq!((filter.record_revision(&key(1)), filter.record_revision(&key(2))), (3, 1));
     }
 }

@@ -15,45 +15,63 @@ pub(in crate::engine) struct WriteOutcome {
     pub(in crate::engine) dot: Option<Dot>,
     /// The number of the log block that contains the write, or `None` if nothing was logged. A retry with
     /// `SYNCED` durability waits until this block is synced.
-    pub(in crate::engine) block: Option<u64>,
+    pub(in crate::engine) log_block_number: Option<u64>,
 }
 
 /// A compact form of `WriteOutcome`. The common case, a logged create or update, is stored without a heap
 /// allocation.
 #[derive(Debug)]
-enum CompactOutcome {
-    Logged { is_created: bool, replica: ReplicaId, incarnation: u32, seq: u64, block: u64 },
-    Other(Box<WriteOutcome>),
+enum CompactWriteOutcome {
+    LoggedCreateOrUpdate {
+        is_create: bool,
+        replica: ReplicaId,
+        incarnation: u32,
+        seq: u64,
+        log_block_number: u64,
+    },
+    Boxed(Box<WriteOutcome>),
 }
 
-impl CompactOutcome {
+impl CompactWriteOutcome {
     fn new(outcome: WriteOutcome) -> Self {
         match outcome {
-            WriteOutcome { reply: Reply::Created | Reply::Updated, dot: Some(dot), block: Some(block) } => {
+            WriteOutcome {
+                reply: Reply::Created | Reply::Updated,
+                dot: Some(dot),
+                log_block_number: Some(log_block_number),
+            } => {
                 let Dot { origin: Origin { replica, incarnation }, seq } = dot;
-                Self::Logged { is_created: outcome.reply == Reply::Created, replica, incarnation, seq, block }
+                Self::LoggedCreateOrUpdate {
+                    is_create: outcome.reply == Reply::Created,
+                    replica,
+                    incarnation,
+                    seq,
+                    log_block_number,
+                }
             }
-            other => Self::Other(Box::new(other)),
+            other => Self::Boxed(Box::new(other)),
         }
     }
 
     fn to_outcome(&self) -> WriteOutcome {
         match *self {
-            Self::Logged { is_created, replica, incarnation, seq, block } => WriteOutcome {
-                reply: if is_created { Reply::Created } else { Reply::Updated },
-                dot: Some(Dot { origin: Origin { replica, incarnation }, seq }),
-                block: Some(block),
-            },
-            Self::Other(ref other) => (**other).clone(),
+            Self::LoggedCreateOrUpdate { is_create, replica, incarnation, seq, log_block_number } => {
+                WriteOutcome {
+                    reply: if is_create { Reply::Created } else { Reply::Updated },
+                    dot: Some(Dot { origin: Origin { replica, incarnation }, seq }),
+                    log_block_number: Some(log_block_number),
+                }
+            }
+            Self::Boxed(ref other) => (**other).clone(),
         }
     }
 }
 
 #[derive(Debug)]
-struct WindowEntry {
+struct RememberedWrite {
     request_hash: u128,
     recorded_at_ms: u64,
-    outcome: CompactOutcome,
+    outcome: CompactWriteOutcome,
 }
 
 /// The outcomes of a partition's recent idempotent writes, limited by count and by age.
@@ -61,28 +79,28 @@ struct WindowEntry {
 /// Each entry stores a hash instead of the idempotency key, so the count limit also bounds the memory, at
 /// about 60 bytes per entry.
 #[derive(Debug)]
-pub(in crate::engine) struct IdempotencyWindow {
+pub(in crate::engine) struct IdempotencyCache {
     /// The remembered writes, oldest first.
-    entries: VecDeque<WindowEntry>,
+    entries: VecDeque<RememberedWrite>,
     /// The serial number of the oldest entry. Serial numbers wrap around.
-    oldest_serial: u32,
+    oldest_entry_serial: u32,
     /// The entries' serial numbers, indexed by request hash.
     ///
     /// The table is never iterated, so its order cannot affect determinism. A client that provokes hash
     /// collisions can at worst make a lookup compare every entry once.
     serials_by_hash: HashTable<u32>,
     entries_max: usize,
-    age_max_ms: u64,
+    entry_age_max_ms: u64,
 }
 
-impl IdempotencyWindow {
-    pub(in crate::engine) fn new(entries_max: usize, age_max_ms: u64) -> Self {
+impl IdempotencyCache {
+    pub(in crate::engine) fn new(entries_max: usize, entry_age_max_ms: u64) -> Self {
         Self {
             entries: VecDeque::new(),
-            oldest_serial: 0,
+            oldest_entry_serial: 0,
             serials_by_hash: HashTable::new(),
             entries_max,
-            age_max_ms,
+            entry_age_max_ms,
         }
     }
 
@@ -93,9 +111,13 @@ impl IdempotencyWindow {
 
     /// Returns the saved outcome of the request with this hash, or `None` if that request is unknown or too
     /// old.
-    pub(in crate::engine) fn find(&mut self, request_hash: u128, now_ms: u64) -> Option<WriteOutcome> {
+    pub(in crate::engine) fn find_outcome(
+        &mut self,
+        request_hash: u128,
+        now_ms: u64,
+    ) -> Option<WriteOutcome> {
         self.remove_expired(now_ms);
-        let item = |number: &u32| self.entries.get(number.wrapping_sub(self.oldest_serial) as usize);
+        let item = |number: &u32| self.entries.get(number.wrapping_sub(self.oldest_entry_serial) as usize);
         let found = self
             .serials_by_hash
             .iter_hash(request_hash as u64)
@@ -108,22 +130,24 @@ impl IdempotencyWindow {
 
     /// Saves the outcome of a request for which [`Self::find_outcome`] returned `None`. Evicts the oldest
     /// entry if the cache is full.
-    pub(in crate::engine) fn remember(&mut self, request_hash: u128, outcome: WriteOutcome, now_ms: u64) {
+    pub(in crate::engine) fn save_outcome(&mut self, request_hash: u128, outcome: WriteOutcome, now_ms: u64) {
         if self.entries_max == 0 {
             return;
         }
         while self.entries.len() >= self.entries_max {
             self.remove_oldest();
         }
-        let Self { entries, oldest_serial, serials_by_hash, .. } = self;
-        let number = oldest_serial.wrapping_add(entries.len() as u32);
-        entries.push_back(WindowEntry {
+        let Self { entries, oldest_entry_serial, serials_by_hash, .. } = self;
+        let number = oldest_entry_serial.wrapping_add(entries.len() as u32);
+        entries.push_back(RememberedWrite {
             request_hash,
             recorded_at_ms: now_ms,
-            outcome: CompactOutcome::new(outcome),
+            outcome: CompactWriteOutcome::new(outcome),
         });
         let hash = |number: &u32| {
-            entries.get(number.wrapping_sub(*oldest_serial) as usize).map_or(0, |it| it.request_hash as u64)
+            entries
+                .get(number.wrapping_sub(*oldest_entry_serial) as usize)
+                .map_or(0, |it| it.request_hash as u64)
         };
         serials_by_hash.insert_unique(request_hash as u64, number, hash);
     }
@@ -132,7 +156,7 @@ impl IdempotencyWindow {
         while self
             .entries
             .front()
-            .is_some_and(|item| item.recorded_at_ms.saturating_add(self.age_max_ms) < now_ms)
+            .is_some_and(|item| item.recorded_at_ms.saturating_add(self.entry_age_max_ms) < now_ms)
         {
             self.remove_oldest();
         }
@@ -140,12 +164,13 @@ impl IdempotencyWindow {
 
     fn remove_oldest(&mut self) {
         let Some(item) = self.entries.pop_front() else { return };
-        if let Ok(entry) =
-            self.serials_by_hash.find_entry(item.request_hash as u64, |number| *number == self.oldest_serial)
+        if let Ok(entry) = self
+            .serials_by_hash
+            .find_entry(item.request_hash as u64, |number| *number == self.oldest_entry_serial)
         {
             entry.remove();
         }
-        self.oldest_serial = self.oldest_serial.wrapping_add(1);
+        self.oldest_entry_serial = self.oldest_entry_serial.wrapping_add(1);
     }
 }
 
@@ -154,38 +179,44 @@ mod tests {
     use super::*;
 
     fn outcome() -> WriteOutcome {
-        WriteOutcome { reply: Reply::Updated, dot: None, block: None }
+        WriteOutcome { reply: Reply::Updated, dot: None, log_block_number: None }
     }
 
     #[test]
     fn evicts_entries_by_age_and_count() {
-        let mut window = IdempotencyWindow { oldest_serial: u32::MAX - 1, ..IdempotencyWindow::new(2, 100) };
+        let mut window =
+            IdempotencyCache { oldest_entry_serial: u32::MAX - 1, ..IdempotencyCache::new(2, 100) };
         let calls: Vec<u128> =
-            (0u8..3).map(|n| IdempotencyWindow::hash_request(&Key([n; 16]), b"retry")).collect();
-        window.remember(calls[0], outcome(), 0);
-        assert!(window.find(calls[0], 100).is_some());
-        assert!(window.find(calls[0], 101).is_none());
+            (0u8..3).map(|n| IdempotencyCache::hash_request(&Key([n; 16]), b"retry")).collect();
+        window.save_outcome(calls[0], outcome(), 0);
+        assert!(window.find_outcome(calls[0], 100).is_some());
+        assert!(window.find_outcome(calls[0], 101).is_none());
         for call in &calls {
-            window.remember(*call, outcome(), 200);
+            window.save_outcome(*call, outcome(), 200);
         }
-        assert!(window.find(calls[0], 200).is_none());
-        assert!(window.find(calls[1], 200).is_some());
+        assert!(window.find_outcome(calls[0], 200).is_none());
+        assert!(window.find_outcome(calls[1], 200).is_some());
         assert_eq!((window.entries.len(), window.serials_by_hash.len()), (2, 2));
     }
 
     #[test]
     fn outcome_is_returned_unchanged() {
-        let mut window = IdempotencyWindow::new(10, 100);
+        let mut window = IdempotencyCache::new(10, 100);
         let dot = Dot { origin: Origin::default(), seq: 7 };
         let revoked = Reply::Revoked { revoked_at_ms: 5, reason: "logout".into(), dot };
         for (call, reply) in [Reply::Created, Reply::Updated, Reply::Merged, revoked].into_iter().enumerate()
         {
-            for (dot, block) in [(Some(dot), Some(3)), (None, None)] {
+            for (dot, log_block_number) in [(Some(dot), Some(3)), (None, None)] {
                 window.remove_oldest();
-                window.remember(call as u128, WriteOutcome { reply: reply.clone(), dot, block }, 0);
-                let found =
-                    window.find(call as u128, 0).map(|outcome| (outcome.reply, outcome.dot, outcome.block));
-                assert_eq!(found, Some((reply.clone(), dot, block)));
+                window.save_outcome(
+                    call as u128,
+                    WriteOutcome { reply: reply.clone(), dot, log_block_number },
+                    0,
+                );
+                let found = window
+                    .find_outcome(call as u128, 0)
+                    .map(|outcome| (outcome.reply, outcome.dot, outcome.log_block_number));
+                assert_eq!(found, Some((reply.clone(), dot, log_block_number)));
             }
         }
     }
@@ -193,8 +224,8 @@ mod tests {
     #[test]
     fn request_hash_depends_on_session_key() {
         assert_ne!(
-            IdempotencyWindow::hash_request(&Key([1; 16]), b"a"),
-            IdempotencyWindow::hash_request(&Key([2; 16]), b"a")
+            IdempotencyCache::hash_request(&Key([1; 16]), b"a"),
+            IdempotencyCache::hash_request(&Key([2; 16]), b"a")
         );
     }
 }

@@ -19,53 +19,54 @@ const TARGET_BUCKET_LEN: usize = 8;
 /// The range of keys that belong to a partition. Only the first eight bytes of a key are considered, as a
 /// big-endian number.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::engine) struct KeyRange {
-    start: u64,
+pub(in crate::engine) struct PartitionKeyRange {
+    first_key_prefix: u64,
     /// The number of leading bits that all keys in the range share.
-    prefix_bits: u32,
+    shared_prefix_bits: u32,
 }
 
-impl KeyRange {
+impl PartitionKeyRange {
     /// Returns the key range of `partition`, given the number of partitions. This is the inverse of
     /// [`Key::partition`].
     pub(in crate::engine) fn for_partition(partition: Partition, partition_count: u32) -> Self {
         let is_global = partition == Partition::global(partition_count);
-        let (prefix, prefix_bits) =
+        let (prefix, shared_prefix_bits) =
             if is_global { (u16::MAX, 16) } else { (partition.0, partition_count.ilog2()) };
-        Self { start: u64::from(prefix).rotate_right(prefix_bits), prefix_bits }
+        Self { first_key_prefix: u64::from(prefix).rotate_right(shared_prefix_bits), shared_prefix_bits }
     }
 
     /// Returns how far into the range `key` lies, as a fraction from 0 to 1 in units of 2^-64. Keys outside
     /// the range are clamped to its ends.
     fn relative_position(self, key: &Key) -> u64 {
         let leading = (u128::from_be_bytes(key.0) >> 64) as u64;
-        leading.saturating_sub(self.start).min(u64::MAX >> self.prefix_bits) << self.prefix_bits
+        leading.saturating_sub(self.first_key_prefix).min(u64::MAX >> self.shared_prefix_bits)
+            << self.shared_prefix_bits
     }
 }
 
 /// Divides the interval from 0 to 1 into `count` equal parts. Returns the index of the part that contains
 /// `fraction`, and the relative position within that part. Fractions are in units of 2^-64.
-fn split_fraction(fraction: u64, count: usize) -> (usize, u64) {
+fn locate_in_equal_parts(fraction: u64, count: usize) -> (usize, u64) {
     let scaled = u128::from(fraction) * count as u128;
     ((scaled >> 64) as usize, scaled as u64)
 }
 
 /// An ordered map from a partition's keys to values, which finds keys by interpolation search.
 #[derive(Debug)]
-pub(super) struct KeyMap<V> {
-    range: KeyRange,
+pub(super) struct SortedKeyMap<V> {
+    key_range: PartitionKeyRange,
     /// The sorted buckets, in key order. There is always at least one.
     buckets: Vec<Vec<(Key, V)>>,
     len: usize,
 }
 
-impl<V> KeyMap<V> {
-    pub(super) fn new(range: KeyRange) -> Self {
-        Self { range, buckets: vec![Vec::new()], len: 0 }
+impl<V> SortedKeyMap<V> {
+    pub(super) fn new(key_range: PartitionKeyRange) -> Self {
+        Self { key_range, buckets: vec![Vec::new()], len: 0 }
     }
 
-    pub(super) fn range(&self) -> KeyRange {
-        self.range
+    pub(super) fn key_range(&self) -> PartitionKeyRange {
+        self.key_range
     }
 
     pub(super) fn len(&self) -> usize {
@@ -73,23 +74,24 @@ impl<V> KeyMap<V> {
     }
 
     pub(super) fn get_mut(&mut self, key: &Key) -> Option<&mut V> {
-        let (bucket, at) = self.search(key);
+        let (bucket, at) = self.locate_key(key);
         Some(&mut self.buckets[bucket][at.ok()?].1)
     }
 
     /// Prefetches the entries around the predicted position of `key` into the CPU cache.
     pub(super) fn prefetch(&self, key: &Key) {
-        let (bucket, fraction) = split_fraction(self.range.relative_position(key), self.buckets.len());
+        let (bucket, fraction) =
+            locate_in_equal_parts(self.key_range.relative_position(key), self.buckets.len());
         let entries = &self.buckets[bucket];
-        let (at, _) = split_fraction(fraction, entries.len());
+        let (at, _) = locate_in_equal_parts(fraction, entries.len());
         (at.saturating_sub(2)..at + 4).for_each(|near| prefetch_index(entries, near));
     }
 
     pub(super) fn get_or_insert_with(&mut self, key: Key, value: impl FnOnce() -> V) -> &mut V {
         if self.len > 2 * TARGET_BUCKET_LEN * self.buckets.len() {
-            self.rebuild();
+            self.rebuild_buckets();
         }
-        let (bucket, at) = self.search(&key);
+        let (bucket, at) = self.locate_key(&key);
         let bucket = &mut self.buckets[bucket];
         let at = at.unwrap_or_else(|at| {
             // Grow by exactly one entry, because spare capacity would add to the memory cost of every
@@ -103,43 +105,44 @@ impl<V> KeyMap<V> {
     }
 
     pub(super) fn remove(&mut self, key: &Key) -> Option<V> {
-        let (bucket, at) = self.search(key);
+        let (bucket, at) = self.locate_key(key);
         let (_, value) = self.buckets[bucket].remove(at.ok()?);
         self.buckets[bucket].shrink_to_fit();
         self.len -= 1;
         if self.len < TARGET_BUCKET_LEN / 4 * (self.buckets.len() - 1) {
-            self.rebuild();
+            self.rebuild_buckets();
         }
         Some(value)
     }
 
     /// Returns the entries whose keys are greater than `key`, in key order. `None` starts at the first entry.
     pub(super) fn iter_after(&self, key: Option<Key>) -> impl Iterator<Item = &(Key, V)> {
-        let (bucket, at) = self.position_after(key);
+        let (bucket, at) = self.bucket_and_index_after(key);
         self.buckets[bucket..].iter().flatten().skip(at)
     }
 
     /// Returns the same entries as [`Self::iter_after`], with mutable values.
     pub(super) fn iter_mut_after(&mut self, key: Option<Key>) -> impl Iterator<Item = (&Key, &mut V)> {
-        let (bucket, at) = self.position_after(key);
+        let (bucket, at) = self.bucket_and_index_after(key);
         self.buckets[bucket..].iter_mut().flatten().skip(at).map(|(key, value)| (&*key, value))
     }
 
-    fn position_after(&self, key: Option<Key>) -> (usize, usize) {
-        let (bucket, at) = key.map_or((0, Err(0)), |key| self.search(&key));
+    fn bucket_and_index_after(&self, key: Option<Key>) -> (usize, usize) {
+        let (bucket, at) = key.map_or((0, Err(0)), |key| self.locate_key(&key));
         (bucket, at.map_or_else(|at| at, |at| at + 1))
     }
 
     /// Returns the index of the bucket for `key`, and the key's position in that bucket. The position is `Ok`
     /// if the key is present, and otherwise `Err` with the index at which to insert it.
-    fn search(&self, key: &Key) -> (usize, Result<usize, usize>) {
-        let (bucket, fraction) = split_fraction(self.range.relative_position(key), self.buckets.len());
+    fn locate_key(&self, key: &Key) -> (usize, Result<usize, usize>) {
+        let (bucket, fraction) =
+            locate_in_equal_parts(self.key_range.relative_position(key), self.buckets.len());
         let entries = &self.buckets[bucket];
         // An unusually long bucket means that the keys are skewed, and the linear search below would be slow.
         if entries.len() > 8 * TARGET_BUCKET_LEN {
             return (bucket, entries.binary_search_by(|(entry_key, _)| entry_key.cmp(key)));
         }
-        let (mut at, _) = split_fraction(fraction, entries.len());
+        let (mut at, _) = locate_in_equal_parts(fraction, entries.len());
         while at > 0 && entries[at].0 > *key {
             at -= 1;
         }
@@ -152,13 +155,15 @@ impl<V> KeyMap<V> {
         )
     }
 
-    fn rebuild(&mut self) {
-        let range = self.range;
+    fn rebuild_buckets(&mut self) {
+        let range = self.key_range;
         let count = (self.len / TARGET_BUCKET_LEN).max(1);
         let mut entries = std::mem::take(&mut self.buckets).into_iter().flatten().peekable();
         let fill = |bucket| {
             let next = || {
-                entries.next_if(|(key, _)| split_fraction(range.relative_position(key), count).0 == bucket)
+                entries.next_if(|(key, _)| {
+                    locate_in_equal_parts(range.relative_position(key), count).0 == bucket
+                })
             };
             std::iter::from_fn(next).collect::<Box<[_]>>().into_vec()
         };
@@ -182,7 +187,7 @@ mod tests {
             partition in 0..3_u16,
         ) {
             let keys: Vec<Key> = keys.iter().map(|key| Key((key >> crowding_bits).to_be_bytes())).collect();
-            let (mut map, mut model) = (KeyMap::new(KeyRange::for_partition(Partition(partition), 2)), BTreeMap::new());
+            let (mut map, mut model) = (SortedKeyMap::new(PartitionKeyRange::for_partition(Partition(partition), 2)), BTreeMap::new());
             for (step, key) in keys.iter().chain(&keys).enumerate() {
                 if step < keys.len() {
                     prop_assert_eq!(map.get_or_insert_with(*key, || step), model.entry(*key).or_insert(step));
@@ -209,7 +214,7 @@ mod tests {
         let keys: Vec<Key> =
             sessions.chain(names().map(|name| Key::global(&[1; 32], "user", &[&name]))).collect();
         for (partition, count) in [(0, 1), (1, 1), (0, 8), (5, 8), (7, 8), (8, 8)] {
-            let mut map = KeyMap::new(KeyRange::for_partition(Partition(partition), count));
+            let mut map = SortedKeyMap::new(PartitionKeyRange::for_partition(Partition(partition), count));
             for key in keys.iter().filter(|key| key.partition(count) == Partition(partition)) {
                 map.get_or_insert_with(*key, || ());
             }

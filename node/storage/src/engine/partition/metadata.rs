@@ -19,12 +19,12 @@ use sojourn_model::session::Key;
 
 use super::ahead_of_log::WritesAheadOfLog;
 use super::vectors::ReceivedDots;
-use crate::engine::codec::{Malformed, Reader, put_number};
+use crate::engine::codec::{ByteReader, MalformedDataError, put_number};
 use crate::engine::digest::PartitionDigest;
 
-const VERSION_WITHOUT_RETIRED: u8 = 1;
-const VERSION_RELEASED_MARKER: u8 = 2;
-const VERSION_CURRENT: u8 = 3;
+const FORMAT_VERSION_WITHOUT_RETIRED_ORIGINS: u8 = 1;
+const FORMAT_VERSION_RELEASE_MARKER: u8 = 2;
+const FORMAT_VERSION_CURRENT: u8 = 3;
 
 /// The state of a partition as it is recorded on disk.
 #[derive(Debug, PartialEq, Eq)]
@@ -35,14 +35,14 @@ pub(in crate::engine) enum StoredPartition {
     Released {
         /// The number of the first log block that was started after the partition moved away. The partition's
         /// entries in earlier blocks are obsolete.
-        before_block: u64,
+        obsolete_before_block: u64,
     },
 }
 
 /// Encodes the marker that replaces a partition's metadata on disk once the partition has moved to other
 /// nodes.
-pub(in crate::engine) fn encode_released_marker(before_block: u64) -> Vec<u8> {
-    let mut out = vec![VERSION_RELEASED_MARKER];
+pub(in crate::engine) fn encode_release_marker(before_block: u64) -> Vec<u8> {
+    let mut out = vec![FORMAT_VERSION_RELEASE_MARKER];
     put_number(&mut out, before_block);
     out
 }
@@ -50,11 +50,11 @@ pub(in crate::engine) fn encode_released_marker(before_block: u64) -> Vec<u8> {
 /// A partition's persistent metadata. It is written in the same batch as the records that it describes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::engine) struct PartitionMetadata {
-    pub(in crate::engine) vectors: ReceivedDots,
+    pub(in crate::engine) received_dots: ReceivedDots,
     pub(in crate::engine) digest: PartitionDigest,
     pub(in crate::engine) needs_digest_rebuild: bool,
-    pub(in crate::engine) partial_keys: BTreeSet<Key>,
-    pub(in crate::engine) ahead_of_log: WritesAheadOfLog,
+    pub(in crate::engine) partial_record_keys: BTreeSet<Key>,
+    pub(in crate::engine) writes_ahead_of_log: WritesAheadOfLog,
 }
 
 impl PartitionMetadata {
@@ -66,7 +66,7 @@ impl PartitionMetadata {
         ahead_of_log: &WritesAheadOfLog,
         now: Duration,
     ) -> Vec<u8> {
-        let mut out = vec![VERSION_CURRENT];
+        let mut out = vec![FORMAT_VERSION_CURRENT];
         vectors.encode(&mut out);
         put_number(&mut out, digest.digest as u64);
         put_number(&mut out, (digest.digest >> 64) as u64);
@@ -76,8 +76,8 @@ impl PartitionMetadata {
         for key in partial {
             out.extend_from_slice(&key.0);
         }
-        ahead_of_log.encode(vectors.contiguous(), now, &mut out);
-        vectors.encode_retired(&mut out);
+        ahead_of_log.encode(vectors.contiguous_vector(), now, &mut out);
+        vectors.encode_retired_origins(&mut out);
         out
     }
 
@@ -85,44 +85,44 @@ impl PartitionMetadata {
     ///
     /// # Errors
     /// Returns [`MalformedDataError`] if the bytes are not in either format.
-    pub(in crate::engine) fn decode(bytes: Vec<u8>) -> Result<StoredPartition, Malformed> {
-        let mut reader = Reader::new(Bytes::from(bytes));
+    pub(in crate::engine) fn decode(bytes: Vec<u8>) -> Result<StoredPartition, MalformedDataError> {
+        let mut reader = ByteReader::new(Bytes::from(bytes));
         let version = reader.read_byte()?;
         match version {
-            VERSION_CURRENT | VERSION_WITHOUT_RETIRED => {}
-            VERSION_RELEASED_MARKER => {
-                let before_block = reader.read_varint()?;
+            FORMAT_VERSION_CURRENT | FORMAT_VERSION_WITHOUT_RETIRED_ORIGINS => {}
+            FORMAT_VERSION_RELEASE_MARKER => {
+                let obsolete_before_block = reader.read_varint()?;
                 return if reader.is_empty() {
-                    Ok(StoredPartition::Released { before_block })
+                    Ok(StoredPartition::Released { obsolete_before_block })
                 } else {
-                    Err(Malformed)
+                    Err(MalformedDataError)
                 };
             }
-            _ => return Err(Malformed),
+            _ => return Err(MalformedDataError),
         }
-        let mut vectors = ReceivedDots::decode(&mut reader)?;
+        let mut received_dots = ReceivedDots::decode(&mut reader)?;
         let low = reader.read_varint()?;
         let high = reader.read_varint()?;
         let records = reader.read_varint()?;
         let digest = PartitionDigest { digest: u128::from(high) << 64 | u128::from(low), records };
         let needs_digest_rebuild = reader.read_byte()? != 0;
-        let mut partial_keys = BTreeSet::new();
+        let mut partial_record_keys = BTreeSet::new();
         for _ in 0..reader.read_varint()? {
-            partial_keys.insert(reader.read_key()?);
+            partial_record_keys.insert(reader.read_key()?);
         }
-        let ahead_of_log = WritesAheadOfLog::decode(&mut reader)?;
-        if version == VERSION_CURRENT {
-            vectors.decode_retired(&mut reader)?;
+        let writes_ahead_of_log = WritesAheadOfLog::decode(&mut reader)?;
+        if version == FORMAT_VERSION_CURRENT {
+            received_dots.decode_retired_origins(&mut reader)?;
         }
         if !reader.is_empty() {
-            return Err(Malformed);
+            return Err(MalformedDataError);
         }
         Ok(StoredPartition::Active(Box::new(Self {
-            vectors,
+            received_dots,
             digest,
             needs_digest_rebuild,
-            partial_keys,
-            ahead_of_log,
+            partial_record_keys,
+            writes_ahead_of_log,
         })))
     }
 }

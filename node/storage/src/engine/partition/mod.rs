@@ -31,10 +31,10 @@ use bytes::Bytes;
 use sojourn_model::session::codec::patch::Patch;
 use sojourn_model::session::{Key, VersionVector};
 
-pub(super) use cache::{EVICTION_STEPS_MAX, SLOT_OVERHEAD_BYTES};
-pub(crate) use global_filter::GlobalFilter;
-pub(super) use key_map::KeyRange;
-pub(super) use lookup::{LoadedRecord, Lookup, StoredRecord};
+pub(super) use cache::{CACHE_SLOT_OVERHEAD_BYTES, SLOTS_EXAMINED_PER_EVICTION_MAX};
+pub(crate) use global_filter::GlobalPartitionFilter;
+pub(super) use key_map::PartitionKeyRange;
+pub(super) use lookup::{CacheLookup, LoadedRecord, StoreReadOutcome};
 pub(super) use snapshot::{CheckpointSnapshot, DirtyRecord};
 
 use super::digest::{PartitionDigest, hash_record};
@@ -44,107 +44,107 @@ use cache::CacheSlot;
 use deltas::{ChangeScope, DeltaTracker};
 use digest_rebuild::DigestRebuild;
 use eviction_history::EvictionHistory;
-use idempotency::IdempotencyWindow;
-use key_map::KeyMap;
+use idempotency::IdempotencyCache;
+use key_map::SortedKeyMap;
 use metadata::PartitionMetadata;
 use stored_keys::StoredKeyFilter;
 use vectors::ReceivedDots;
 
 /// The record size in bytes from which hashing is postponed until the partition's digest is requested.
-const LAZY_HASH_BYTES_MIN: usize = 4 << 10;
+const LAZY_HASH_RECORD_BYTES_MIN: usize = 4 << 10;
 
 /// The in-memory state of one partition.
 #[derive(Debug)]
 pub(super) struct PartitionState {
     /// The record cache.
-    slots: KeyMap<CacheSlot>,
-    slots_bytes: usize,
+    cache_slots: SortedKeyMap<CacheSlot>,
+    cache_bytes: usize,
     /// The number of records in the cache, not counting entries that only mark a key as absent. Any other
     /// records of the partition are only in the store.
-    cached_count: u64,
+    cached_record_count: u64,
     /// The recently evicted keys. If a record was evicted while it was being read from the store, the result
     /// of that read may be stale.
     eviction_history: EvictionHistory,
-    stored_keys: StoredKeyFilter,
+    stored_key_filter: StoredKeyFilter,
     /// The last key that the CLOCK eviction algorithm examined. The next eviction attempt continues after it.
     eviction_cursor: Option<Key>,
     /// The keys of the records that have changed since the last checkpoint began. Their slots have
     /// [`CacheSlot::is_dirty`] set.
     dirty_keys: Vec<Key>,
     dirty_bytes: usize,
-    deltas: DeltaTracker,
+    delta_tracker: DeltaTracker,
     /// The keys of the records that the current checkpoint is writing to the store.
-    flushing_keys: Vec<Key>,
+    keys_being_checkpointed: Vec<Key>,
     /// The keys of records into which a peer's full state was merged. Such a merge is not written to the log,
     /// so only a checkpoint makes it durable.
-    unlogged_keys: BTreeSet<Key>,
-    metadata_changed: bool,
+    keys_with_unlogged_writes: BTreeSet<Key>,
+    is_metadata_dirty: bool,
     /// The keys of records whose full state must be fetched from a peer.
-    partial_keys: BTreeSet<Key>,
+    partial_record_keys: BTreeSet<Key>,
     /// The records whose local copy may have been lost, for example to disk corruption. Each key maps to the
     /// writes that the partition had received when the loss was detected. A peer's copy must include those
     /// writes to repair the record.
-    lost_records: BTreeMap<Key, VersionVector>,
+    lost_writes_by_key: BTreeMap<Key, VersionVector>,
     digest: PartitionDigest,
     /// The keys of the records whose hashes are not yet included in `digest`. These records cannot be
     /// evicted, and the next checkpoint hashes them before it writes the digest.
-    unhashed_keys: Vec<Key>,
+    keys_pending_hash: Vec<Key>,
     /// The summary that lets requests check for global logouts and policy changes without locking this
     /// partition. It is `None` except in the global partition.
-    global_filter: Option<Arc<GlobalFilter>>,
+    global_partition_filter: Option<Arc<GlobalPartitionFilter>>,
     /// The progress of a digest rebuild, if one is running. Until the rebuild finishes, only the record count
     /// in `digest` is correct.
     digest_rebuild: Option<DigestRebuild>,
     /// The number of the oldest log block with a write that no checkpoint has picked up yet.
-    oldest_dirty_block: Option<u64>,
+    oldest_uncheckpointed_block: Option<u64>,
     /// The number of the oldest log block with a write that the running checkpoint is storing.
-    oldest_flushing_block: Option<u64>,
-    pub(super) vectors: ReceivedDots,
-    ahead_of_log: WritesAheadOfLog,
+    oldest_block_being_checkpointed: Option<u64>,
+    pub(super) received_dots: ReceivedDots,
+    writes_ahead_of_log: WritesAheadOfLog,
     pub(super) log_index: LogIndex,
-    pub(super) idempotency_window: IdempotencyWindow,
+    pub(super) idempotency_window: IdempotencyCache,
     /// The last sequence number that this node had assigned in the partition before the partition moved to
     /// other nodes, or 0 if it has not moved since startup. It prevents reusing a number if the partition
     /// comes back.
     last_seq_at_release: u64,
-    pending_cleanup: Option<released::PendingCleanup>,
+    pending_cleanup: Option<released::PendingReleaseCleanup>,
 }
 
 impl PartitionState {
     pub(super) fn new(
-        range: KeyRange,
+        range: PartitionKeyRange,
         metadata: PartitionMetadata,
-        idempotency_window: IdempotencyWindow,
+        idempotency_window: IdempotencyCache,
     ) -> Self {
-        let seen = metadata.vectors.highest_received();
+        let seen = metadata.received_dots.highest_received_seqs();
         Self {
-            slots: KeyMap::new(range),
-            slots_bytes: 0,
-            cached_count: 0,
+            cache_slots: SortedKeyMap::new(range),
+            cache_bytes: 0,
+            cached_record_count: 0,
             eviction_history: EvictionHistory::default(),
-            stored_keys: StoredKeyFilter::new(metadata.digest.records),
+            stored_key_filter: StoredKeyFilter::new(metadata.digest.records),
             eviction_cursor: None,
             dirty_keys: Vec::new(),
             dirty_bytes: 0,
-            deltas: DeltaTracker::default(),
-            flushing_keys: Vec::new(),
-            unlogged_keys: BTreeSet::new(),
-            metadata_changed: false,
+            delta_tracker: DeltaTracker::default(),
+            keys_being_checkpointed: Vec::new(),
+            keys_with_unlogged_writes: BTreeSet::new(),
+            is_metadata_dirty: false,
             // The metadata does not say which partial records were lost on disk, so treat all of them as
             // lost.
-            lost_records: metadata.partial_keys.iter().map(|key| (*key, seen.clone())).collect(),
-            partial_keys: metadata.partial_keys,
+            lost_writes_by_key: metadata.partial_record_keys.iter().map(|key| (*key, seen.clone())).collect(),
+            partial_record_keys: metadata.partial_record_keys,
             digest: metadata.digest,
-            unhashed_keys: Vec::new(),
-            global_filter: None,
+            keys_pending_hash: Vec::new(),
+            global_partition_filter: None,
             digest_rebuild: metadata.needs_digest_rebuild.then(DigestRebuild::default),
-            oldest_dirty_block: None,
-            oldest_flushing_block: None,
-            vectors: metadata.vectors,
-            ahead_of_log: if sojourn_model::injected_bug!(TokenForgetsAtStart) {
+            oldest_uncheckpointed_block: None,
+            oldest_block_being_checkpointed: None,
+            received_dots: metadata.received_dots,
+            writes_ahead_of_log: if sojourn_model::injected_bug!(TokenForgetsAtStart) {
                 WritesAheadOfLog::default()
             } else {
-                metadata.ahead_of_log
+                metadata.writes_ahead_of_log
             },
             log_index: LogIndex::default(),
             idempotency_window,
@@ -155,11 +155,11 @@ impl PartitionState {
 
     /// Marks this as the global partition, which stores policies and global logouts, and returns a new
     /// lock-free summary of it. Call this before any record changes.
-    pub(super) fn make_global(&mut self) -> Arc<GlobalFilter> {
-        let filter = self.global_filter.insert(Arc::default());
-        self.partial_keys.iter().for_each(|key| filter.add_incomplete_record(key));
+    pub(super) fn init_global_partition_filter(&mut self) -> Arc<GlobalPartitionFilter> {
+        let filter = self.global_partition_filter.insert(Arc::default());
+        self.partial_record_keys.iter().for_each(|key| filter.add_incomplete_record(key));
         if self.digest.records == 0 || sojourn_model::injected_bug!(FilterIsEmptyAtStart) {
-            filter.mark_complete();
+            filter.mark_all_records_added();
         }
         Arc::clone(filter)
     }
@@ -170,75 +170,81 @@ impl PartitionState {
 
     /// Returns the partition's digest, after hashing the records whose hashing was postponed.
     pub(super) fn digest(&mut self) -> PartitionDigest {
-        for key in std::mem::take(&mut self.unhashed_keys) {
-            let Some(slot) = self.slots.get_mut(&key) else { continue };
-            slot.is_unhashed = false;
-            let postponed_hash = slot.state.as_ref().map_or(0, |state| hash_record(&key, state));
+        for key in std::mem::take(&mut self.keys_pending_hash) {
+            let Some(slot) = self.cache_slots.get_mut(&key) else { continue };
+            slot.is_hash_pending = false;
+            let postponed_hash = slot.encoded_record.as_ref().map_or(0, |state| hash_record(&key, state));
             self.digest.digest = self.digest.digest.wrapping_add(postponed_hash);
         }
         self.digest
     }
 
-    pub(super) fn partial_keys(&self) -> &BTreeSet<Key> {
-        &self.partial_keys
+    pub(super) fn partial_record_keys(&self) -> &BTreeSet<Key> {
+        &self.partial_record_keys
     }
 
     /// Returns a record's encoded state if it is cached, and marks the record as recently used. A record that
     /// [`Self::look_up_record`] has just returned is always cached.
-    pub(super) fn cached_state(&mut self, key: &Key) -> Option<&Bytes> {
-        let slot = self.slots.get_mut(key)?;
+    pub(super) fn cached_record(&mut self, key: &Key) -> Option<&Bytes> {
+        let slot = self.cache_slots.get_mut(key)?;
         slot.is_recently_used = true;
-        slot.state.as_ref()
+        slot.encoded_record.as_ref()
     }
 
     /// Looks up a record in the cache. `loaded` is the result of reading the record from the store after an
     /// earlier cache miss. If the record is still not cached, that result is cached and returned, unless it
     /// may be stale.
-    pub(super) fn look_up(&mut self, key: &Key, loaded: Option<&LoadedRecord>) -> Lookup {
-        if let Some(slot) = self.slots.get_mut(key) {
+    pub(super) fn look_up_record(&mut self, key: &Key, loaded: Option<&LoadedRecord>) -> CacheLookup {
+        if let Some(slot) = self.cache_slots.get_mut(key) {
             slot.is_recently_used = true;
-            return match slot.state.clone() {
-                Some(state) => Lookup::Found(state),
-                None => self.missing_record_lookup(key),
+            return match slot.encoded_record.clone() {
+                Some(state) => CacheLookup::Found(state),
+                None => self.absent_or_quarantined(key),
             };
         }
-        if !self.has_uncached_records() || !self.stored_keys.may_contain(key) {
-            return self.missing_record_lookup(key);
+        if !self.has_uncached_records() || !self.stored_key_filter.may_contain(key) {
+            return self.absent_or_quarantined(key);
         }
         // Since the store was read, the record may have been changed, checkpointed and evicted. The result of
         // the read is therefore valid only if the record has not been evicted since.
         let is_current = |loaded: &&LoadedRecord| {
             loaded.key == *key
-                && !self.eviction_history.may_have_evicted_since(loaded.evictions, |evicted| evicted == key)
+                && !self
+                    .eviction_history
+                    .may_have_evicted_since(loaded.eviction_count_before_read, |evicted| evicted == key)
         };
         match loaded.filter(is_current) {
-            Some(LoadedRecord { stored: StoredRecord::Intact(state, base), .. }) => {
-                self.deltas.record_loaded(*key, base.clone());
+            Some(LoadedRecord { read_outcome: StoreReadOutcome::Intact(state, base), .. }) => {
+                self.delta_tracker.track_loaded_record(*key, base.clone());
                 self.insert_slot(
                     *key,
-                    CacheSlot { state: Some(state.clone()), is_recently_used: true, ..CacheSlot::default() },
+                    CacheSlot {
+                        encoded_record: Some(state.clone()),
+                        is_recently_used: true,
+                        ..CacheSlot::default()
+                    },
                 );
-                Lookup::Found(state.clone())
+                CacheLookup::Found(state.clone())
             }
-            Some(LoadedRecord { stored: StoredRecord::Absent, .. }) => {
+            Some(LoadedRecord { read_outcome: StoreReadOutcome::Absent, .. }) => {
                 // Cache the absence. Otherwise, every lookup of a missing record, such as the policy of a
                 // namespace that has none, would read the disk. The slot is not marked as used, so that
                 // lookups of made-up IDs do not evict real sessions.
                 self.insert_slot(*key, CacheSlot::default());
-                self.missing_record_lookup(key)
+                self.absent_or_quarantined(key)
             }
-            Some(LoadedRecord { stored: StoredRecord::Corrupt, .. }) => {
-                self.quarantine(*key);
-                Lookup::Quarantined
+            Some(LoadedRecord { read_outcome: StoreReadOutcome::Corrupt, .. }) => {
+                self.quarantine_corrupt_record(*key);
+                CacheLookup::Quarantined
             }
-            None => Lookup::CacheMiss { evictions: self.eviction_count() },
+            None => CacheLookup::CacheMiss { eviction_count: self.eviction_count() },
         }
     }
 
     /// Returns the lookup result for a key that has no record. It is `Quarantined` if the record is waiting
     /// to be fetched from a peer, and `Absent` otherwise.
-    fn missing_record_lookup(&self, key: &Key) -> Lookup {
-        if self.partial_keys.contains(key) { Lookup::Quarantined } else { Lookup::Absent }
+    fn absent_or_quarantined(&self, key: &Key) -> CacheLookup {
+        if self.partial_record_keys.contains(key) { CacheLookup::Quarantined } else { CacheLookup::Absent }
     }
 
     /// Replaces a record, or removes it if `state` is `None`. `old_state` must be the state that
@@ -252,74 +258,76 @@ impl PartitionState {
         is_partial: bool,
         changed: ChangeScope,
     ) {
-        if let Some(filter) = &self.global_filter {
+        if let Some(filter) = &self.global_partition_filter {
             filter.bump_revision(&key);
-            state.iter().for_each(|state| filter.add_record(&key, state));
+            state.iter().for_each(|state| filter.add_record_if_it_has_logout(&key, state));
         }
-        self.deltas.record_change(&key, changed);
-        debug_assert!(self.cached_state(&key) == old_state, "the old state differs from the cached state");
+        self.delta_tracker.track_change(&key, changed);
+        debug_assert!(self.cached_record(&key) == old_state, "the old state differs from the cached state");
         // A lost record stays partial until it is restored, regardless of what is merged into it in the
         // meantime.
-        if (is_partial || self.lost_records.contains_key(&key)) && state.is_some() {
-            self.partial_keys.insert(key);
+        if (is_partial || self.lost_writes_by_key.contains_key(&key)) && state.is_some() {
+            self.partial_record_keys.insert(key);
         } else {
-            self.partial_keys.remove(&key);
-            self.lost_records.remove(&key);
+            self.partial_record_keys.remove(&key);
+            self.lost_writes_by_key.remove(&key);
         }
         match (old_state, &state) {
-            (_, None) => self.ahead_of_log.remove_record(&key),
-            (None, Some(_)) => self.stored_keys.add(&key),
+            (_, None) => self.writes_ahead_of_log.remove_record(&key),
+            (None, Some(_)) => self.stored_key_filter.add(&key),
             (Some(_), Some(_)) => {}
         }
-        self.update_slot(key, |_| state);
+        self.update_cache_slot(key, |_| state);
     }
 
     /// Overwrites attributes of a cached record. The buffer is patched in place unless another reference to
     /// it exists.
     pub(super) fn patch_record<'n>(&mut self, key: Key, patch: &Patch, names: impl Iterator<Item = &'n str>) {
-        self.global_filter.iter().for_each(|filter| filter.bump_revision(&key));
-        self.deltas.record_overwrite(&key, names);
-        self.update_slot(key, |old_state| old_state.map(|old_state| patch.apply(old_state)));
+        self.global_partition_filter.iter().for_each(|filter| filter.bump_revision(&key));
+        self.delta_tracker.track_overwritten_attributes(&key, names);
+        self.update_cache_slot(key, |old_state| old_state.map(|old_state| patch.apply(old_state)));
     }
 
     /// Replaces a record's state with the result of `change`, marks the record as dirty, and updates the
     /// digest and the size totals.
-    fn update_slot(&mut self, key: Key, change: impl FnOnce(Option<Bytes>) -> Option<Bytes>) {
-        let slot = self.slots.get_or_insert_with(key, || {
-            self.slots_bytes += SLOT_OVERHEAD_BYTES;
+    fn update_cache_slot(&mut self, key: Key, change: impl FnOnce(Option<Bytes>) -> Option<Bytes>) {
+        let slot = self.cache_slots.get_or_insert_with(key, || {
+            self.cache_bytes += CACHE_SLOT_OVERHEAD_BYTES;
             CacheSlot::default()
         });
         let bytes_before = slot.memory_bytes();
         let was_dirty = slot.is_dirty;
-        let old_state = slot.state.take();
+        let old_state = slot.encoded_record.take();
         if let Some(old_state) = &old_state {
-            self.cached_count -= 1;
+            self.cached_record_count -= 1;
             // An unhashed record counts in the digest with a hash of 0 until `digest` adds its real hash.
-            self.digest.remove_hash(if slot.is_unhashed { 0 } else { hash_record(&key, old_state) });
+            self.digest.remove_hash(if slot.is_hash_pending { 0 } else { hash_record(&key, old_state) });
             self.digest_rebuild
                 .iter_mut()
-                .for_each(|recount| recount.apply_change(&key, Some(old_state), None));
+                .for_each(|rebuild| rebuild.apply_record_change(&key, Some(old_state), None));
         }
         *slot = CacheSlot {
-            state: change(old_state),
+            encoded_record: change(old_state),
             is_pinned: true,
             is_dirty: true,
             is_recently_used: true,
             ..*slot
         };
-        if let Some(state) = &slot.state {
+        if let Some(state) = &slot.encoded_record {
             // Postpone hashing a record that is large or changes repeatedly, because only its final state
             // needs a hash.
-            if (was_dirty || state.len() >= LAZY_HASH_BYTES_MIN)
-                && !std::mem::replace(&mut slot.is_unhashed, true)
+            if (was_dirty || state.len() >= LAZY_HASH_RECORD_BYTES_MIN)
+                && !std::mem::replace(&mut slot.is_hash_pending, true)
             {
-                self.unhashed_keys.push(key);
+                self.keys_pending_hash.push(key);
             }
-            self.digest.add_hash(if slot.is_unhashed { 0 } else { hash_record(&key, state) });
-            self.digest_rebuild.iter_mut().for_each(|recount| recount.apply_change(&key, None, Some(state)));
+            self.digest.add_hash(if slot.is_hash_pending { 0 } else { hash_record(&key, state) });
+            self.digest_rebuild
+                .iter_mut()
+                .for_each(|rebuild| rebuild.apply_record_change(&key, None, Some(state)));
         }
-        self.cached_count += u64::from(slot.state.is_some());
-        self.slots_bytes = self.slots_bytes + slot.memory_bytes() - bytes_before;
+        self.cached_record_count += u64::from(slot.encoded_record.is_some());
+        self.cache_bytes = self.cache_bytes + slot.memory_bytes() - bytes_before;
         self.dirty_bytes += slot.memory_bytes();
         if was_dirty {
             // `dirty_bytes` already includes this record with its previous size.
@@ -327,55 +335,55 @@ impl PartitionState {
         } else {
             self.dirty_keys.push(key);
         }
-        self.metadata_changed = true;
+        self.is_metadata_dirty = true;
     }
 
     /// Starts rebuilding the Bloom filter of stored keys.
-    pub(super) fn begin_filter_rebuild(&mut self) {
-        self.stored_keys.begin_rebuild(self.digest.records);
+    pub(super) fn begin_key_filter_rebuild(&mut self) {
+        self.stored_key_filter.begin_rebuild(self.digest.records);
     }
 
     /// Adds a page of scanned records to the Bloom filter of stored keys that is being rebuilt. In the global
     /// partition, also adds them to the Bloom filter of logouts.
-    pub(super) fn add_to_filter_rebuild(&mut self, records: &[(Key, Bytes)]) {
-        self.stored_keys.add_scanned_keys(records.iter().map(|(key, _)| key));
-        if let Some(filter) = &self.global_filter {
-            records.iter().for_each(|(key, state)| filter.add_record(key, state));
+    pub(super) fn add_records_to_key_filters(&mut self, records: &[(Key, Bytes)]) {
+        self.stored_key_filter.add_scanned_keys(records.iter().map(|(key, _)| key));
+        if let Some(filter) = &self.global_partition_filter {
+            records.iter().for_each(|(key, state)| filter.add_record_if_it_has_logout(key, state));
         }
     }
 
     /// Activates the rebuilt Bloom filter of stored keys, so that lookups of keys that are not in it skip the
     /// disk. Call this only after a full scan of the cache and the store that started after
     /// `begin_key_filter_rebuild`.
-    pub(super) fn finish_filter_rebuild(&mut self) {
-        self.stored_keys.finish_rebuild();
-        self.global_filter.iter().for_each(|filter| filter.mark_complete());
+    pub(super) fn finish_key_filter_rebuild(&mut self) {
+        self.stored_key_filter.finish_rebuild();
+        self.global_partition_filter.iter().for_each(|filter| filter.mark_all_records_added());
     }
 
     /// Marks a record as containing writes that are not in the log, and that only a checkpoint can make
     /// durable.
-    pub(super) fn mark_unlogged(&mut self, key: Key) {
-        self.unlogged_keys.insert(key);
+    pub(super) fn mark_record_unlogged(&mut self, key: Key) {
+        self.keys_with_unlogged_writes.insert(key);
     }
 
     /// Returns whether any record contains writes that are neither in the log nor synced by a checkpoint.
     pub(super) fn has_unlogged_writes(&self) -> bool {
-        !self.unlogged_keys.is_empty()
+        !self.keys_with_unlogged_writes.is_empty()
     }
 
-    pub(super) fn is_unlogged(&self, key: &Key) -> bool {
-        self.unlogged_keys.contains(key)
+    pub(super) fn record_has_unlogged_writes(&self, key: &Key) -> bool {
+        self.keys_with_unlogged_writes.contains(key)
     }
 
     /// Notes that the log block `block` contains a write that is not checkpointed yet, so that log truncation
     /// keeps the block.
-    pub(super) fn record_logged_block(&mut self, block: u64) {
-        self.oldest_dirty_block.get_or_insert(block);
-        self.metadata_changed = true;
+    pub(super) fn retain_block_until_checkpoint(&mut self, block: u64) {
+        self.oldest_uncheckpointed_block.get_or_insert(block);
+        self.is_metadata_dirty = true;
     }
 
     /// Marks the metadata as changed, so that the next checkpoint writes it even if no record has changed.
     pub(super) fn mark_metadata_changed(&mut self) {
-        self.metadata_changed = true;
+        self.is_metadata_dirty = true;
     }
 }

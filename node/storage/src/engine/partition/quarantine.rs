@@ -15,33 +15,33 @@ use super::digest_rebuild::DigestRebuild;
 impl PartitionState {
     /// Removes an uncached record that is corrupt on disk, and marks it as lost until a peer's copy replaces
     /// it. Also starts rebuilding the partition's digest.
-    pub(super) fn quarantine(&mut self, key: Key) {
+    pub(super) fn quarantine_corrupt_record(&mut self, key: Key) {
         self.digest.records = self.digest.records.saturating_sub(1);
         // The lost state's hash is unknown and cannot be subtracted, so the digest must be rebuilt.
         self.digest_rebuild = Some(DigestRebuild::default());
-        self.partial_keys.insert(key);
-        self.global_filter.iter().for_each(|filter| filter.add_incomplete_record(&key));
-        self.lost_records.insert(key, self.vectors.highest_received());
-        self.ahead_of_log.mark_record_lost(&key);
-        self.deltas.mark_corrupt(key);
-        self.update_slot(key, |_| None);
+        self.partial_record_keys.insert(key);
+        self.global_partition_filter.iter().for_each(|filter| filter.add_incomplete_record(&key));
+        self.lost_writes_by_key.insert(key, self.received_dots.highest_received_seqs());
+        self.writes_ahead_of_log.mark_record_lost(&key);
+        self.delta_tracker.mark_record_corrupt(key);
+        self.update_cache_slot(key, |_| None);
     }
 
     /// Marks a record as lost, because the peer that copied this partition to this node did not have the
     /// record's full state. Another peer's copy can repair the record only if it contains all writes that
     /// this partition has received, and all writes in `vector`.
-    pub(in crate::engine) fn mark_missing(&mut self, key: Key, vector: &VersionVector) {
-        let seen = self.vectors.highest_received();
-        self.lost_records.entry(key).or_insert(seen).merge(vector.clone());
-        self.partial_keys.insert(key);
-        self.global_filter.iter().for_each(|filter| filter.add_incomplete_record(&key));
+    pub(in crate::engine) fn mark_missing_from_transfer(&mut self, key: Key, vector: &VersionVector) {
+        let seen = self.received_dots.highest_received_seqs();
+        self.lost_writes_by_key.entry(key).or_insert(seen).merge(vector.clone());
+        self.partial_record_keys.insert(key);
+        self.global_partition_filter.iter().for_each(|filter| filter.add_incomplete_record(&key));
         self.mark_metadata_changed();
     }
 
     /// Notes that a record no longer needs to be fetched, because a peer's full state added nothing to it.
     /// Does nothing if the record's local copy was lost.
-    pub(in crate::engine) fn mark_complete(&mut self, key: &Key) {
-        if !self.lost_records.contains_key(key) && self.partial_keys.remove(key) {
+    pub(in crate::engine) fn mark_record_complete(&mut self, key: &Key) {
+        if !self.lost_writes_by_key.contains_key(key) && self.partial_record_keys.remove(key) {
             self.mark_metadata_changed();
         }
     }
@@ -52,19 +52,19 @@ impl PartitionState {
     ///
     /// Only a state that has all the lost writes may restore the record. No peer would resend a missing
     /// write, because this node's version vector already includes it.
-    pub(in crate::engine) fn try_accept_restore(
+    pub(in crate::engine) fn try_accept_peer_state(
         &mut self,
         key: &Key,
         covered: Option<&VersionVector>,
         now: Duration,
     ) -> bool {
-        if !self.lost_records.contains_key(key) {
+        if !self.lost_writes_by_key.contains_key(key) {
             return true;
         }
         if !covered.is_some_and(|covered| self.are_lost_writes_covered(key, covered, now)) {
             return false;
         }
-        self.lost_records.remove(key);
+        self.lost_writes_by_key.remove(key);
         true
     }
 
@@ -77,16 +77,21 @@ impl PartitionState {
         vector: &VersionVector,
         now: Duration,
     ) -> bool {
-        let Some(mut lost) = self.lost_records.get(key).cloned() else { return false };
-        self.ahead_of_log.add_writes_for_record(key, &mut lost, self.vectors.contiguous(), || now);
-        self.vectors.normalize(&mut lost, false);
+        let Some(mut lost) = self.lost_writes_by_key.get(key).cloned() else { return false };
+        self.writes_ahead_of_log.extend_vector_for_record(
+            key,
+            &mut lost,
+            self.received_dots.contiguous_vector(),
+            || now,
+        );
+        self.received_dots.collapse_retired_origins(&mut lost, false);
         covers(vector, &lost)
     }
 
     /// Stops waiting for a peer's copy of a lost record. Call this if the session has expired or was deleted,
     /// because no peer will then send its full state.
     pub(in crate::engine) fn abandon_repair(&mut self, key: Key) {
-        if self.partial_keys.contains(&key) && !sojourn_model::injected_bug!(OverIsWaitedFor) {
+        if self.partial_record_keys.contains(&key) && !sojourn_model::injected_bug!(OverIsWaitedFor) {
             self.replace_record(key, None, None, false, ChangeScope::WholeRecord);
         }
     }
@@ -104,10 +109,12 @@ impl PartitionState {
         records: &[(Key, Bytes)],
         end: Option<Key>,
     ) {
-        let Some(recount) = self.digest_rebuild.as_mut().filter(|recount| recount.last_key() == after) else {
+        let Some(rebuild) =
+            self.digest_rebuild.as_mut().filter(|rebuild| rebuild.last_scanned_key() == after)
+        else {
             return;
         };
-        if let Some(digest) = recount.add_page(records, end) {
+        if let Some(digest) = rebuild.add_page(records, end) {
             // The rebuilt digest already includes the unhashed records. Clear their flags, so that they are
             // not added twice.
             self.digest();
@@ -115,7 +122,7 @@ impl PartitionState {
             // detected yet.
             self.digest.digest = digest.digest;
             self.digest_rebuild = None;
-            self.metadata_changed = true;
+            self.is_metadata_dirty = true;
         }
     }
 }

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use sojourn_model::session::{Dot, Origin};
 
-use crate::engine::codec::{Malformed, Reader, put_number, put_origin};
+use crate::engine::codec::{ByteReader, MalformedDataError, put_number, put_origin};
 
 /// A set of write IDs (dots), stored as inclusive ranges of sequence numbers for each origin (node
 /// incarnation). Adjacent ranges are always merged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct DotRanges {
     /// For each origin, a map from the first sequence number of each range to its last.
-    by_origin: BTreeMap<Origin, BTreeMap<u64, u64>>,
+    ranges_by_origin: BTreeMap<Origin, BTreeMap<u64, u64>>,
     range_count: usize,
 }
 
@@ -22,40 +22,40 @@ impl DotRanges {
     }
 
     pub(super) fn contains(&self, dot: Dot) -> bool {
-        self.range_end(dot).is_some()
+        self.end_of_range_containing(dot).is_some()
     }
 
     /// Returns the last sequence number of the range that contains the write ID `dot`, or `None` if `dot` is
     /// not in the set.
-    pub(super) fn range_end(&self, dot: Dot) -> Option<u64> {
+    pub(super) fn end_of_range_containing(&self, dot: Dot) -> Option<u64> {
         self.range_containing(dot).map(|(_, last)| last)
     }
 
     fn range_containing(&self, dot: Dot) -> Option<(u64, u64)> {
-        let (first, last) = self.by_origin.get(&dot.origin)?.range(..=dot.seq).next_back()?;
+        let (first, last) = self.ranges_by_origin.get(&dot.origin)?.range(..=dot.seq).next_back()?;
         (dot.seq <= *last).then_some((*first, *last))
     }
 
     /// Returns the range with the lowest sequence numbers of each origin, as `(origin, first, last)`.
-    pub(super) fn lowest_ranges(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
-        self.by_origin.iter().filter_map(|(origin, ranges)| {
+    pub(super) fn lowest_range_per_origin(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
+        self.ranges_by_origin.iter().filter_map(|(origin, ranges)| {
             ranges.first_key_value().map(|(first, last)| (*origin, *first, *last))
         })
     }
 
     /// Returns each origin's highest sequence number.
-    pub(super) fn highest_seqs(&self) -> impl Iterator<Item = (Origin, u64)> {
-        self.by_origin
+    pub(super) fn highest_seq_per_origin(&self) -> impl Iterator<Item = (Origin, u64)> {
+        self.ranges_by_origin
             .iter()
             .filter_map(|(origin, ranges)| ranges.last_key_value().map(|(_, last)| (*origin, *last)))
     }
 
     /// Returns the lowest sequence number of `origin` in the set that is at least `seq`.
-    pub(super) fn first_seq_from(&self, origin: Origin, seq: u64) -> Option<u64> {
+    pub(super) fn first_seq_at_or_after(&self, origin: Origin, seq: u64) -> Option<u64> {
         if self.contains(Dot { origin, seq }) {
             return Some(seq);
         }
-        self.by_origin.get(&origin)?.range(seq..).next().map(|(first, _)| *first)
+        self.ranges_by_origin.get(&origin)?.range(seq..).next().map(|(first, _)| *first)
     }
 
     pub(super) fn add(&mut self, dot: Dot) {
@@ -64,7 +64,7 @@ impl DotRanges {
 
     /// Adds the range `first..=last`, which must not overlap any existing range.
     pub(super) fn add_range(&mut self, origin: Origin, mut first: u64, mut last: u64) {
-        let ranges = self.by_origin.entry(origin).or_default();
+        let ranges = self.ranges_by_origin.entry(origin).or_default();
         if let Some((before, end)) = ranges.range(..first).next_back().map(|(first, last)| (*first, *last))
             && end + 1 == first
         {
@@ -94,19 +94,20 @@ impl DotRanges {
     }
 
     fn remove_range(&mut self, origin: Origin, first: u64) {
-        let Some(ranges) = self.by_origin.get_mut(&origin) else { return };
+        let Some(ranges) = self.ranges_by_origin.get_mut(&origin) else { return };
         if ranges.remove(&first).is_some() {
             self.range_count -= 1;
         }
         if ranges.is_empty() {
-            self.by_origin.remove(&origin);
+            self.ranges_by_origin.remove(&origin);
         }
     }
 
     /// Extends a gapless run of sequence numbers that ends at `prefix_end`. Removes each range of `origin`
     /// that overlaps or directly follows the run, and returns the run's new end.
-    pub(super) fn absorb_into_prefix(&mut self, origin: Origin, mut prefix_end: u64) -> u64 {
-        while let Some((first, last)) = self.by_origin.get(&origin).and_then(BTreeMap::first_key_value) {
+    pub(super) fn extend_contiguous_prefix(&mut self, origin: Origin, mut prefix_end: u64) -> u64 {
+        while let Some((first, last)) = self.ranges_by_origin.get(&origin).and_then(BTreeMap::first_key_value)
+        {
             let first = *first;
             let last = *last;
             if first > prefix_end.saturating_add(1) {
@@ -119,16 +120,17 @@ impl DotRanges {
     }
 
     /// Removes the first range in sort order, which is the lowest range of the lowest origin.
-    pub(super) fn remove_lowest(&mut self) {
-        let lowest = self.lowest_ranges().next();
+    pub(super) fn remove_lowest_range(&mut self) {
+        let lowest = self.lowest_range_per_origin().next();
         if let Some((origin, first, _)) = lowest {
             self.remove_range(origin, first);
         }
     }
 
     /// Removes all sequence numbers of `origin` up to and including `seq`.
-    pub(super) fn remove_up_to(&mut self, origin: Origin, seq: u64) {
-        while let Some((first, last)) = self.by_origin.get(&origin).and_then(BTreeMap::first_key_value) {
+    pub(super) fn remove_seqs_up_to(&mut self, origin: Origin, seq: u64) {
+        while let Some((first, last)) = self.ranges_by_origin.get(&origin).and_then(BTreeMap::first_key_value)
+        {
             let first = *first;
             let last = *last;
             if first > seq {
@@ -143,7 +145,7 @@ impl DotRanges {
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_number(out, self.range_count as u64);
-        for (origin, ranges) in &self.by_origin {
+        for (origin, ranges) in &self.ranges_by_origin {
             for (first, last) in ranges {
                 put_origin(out, *origin);
                 put_number(out, *first);
@@ -152,13 +154,13 @@ impl DotRanges {
         }
     }
 
-    pub(super) fn decode(reader: &mut Reader) -> Result<Self, Malformed> {
+    pub(super) fn decode(reader: &mut ByteReader) -> Result<Self, MalformedDataError> {
         let mut ranges = Self::default();
         for _ in 0..reader.read_varint()? {
             let origin = reader.read_origin()?;
             let first = reader.read_varint()?;
             let last = reader.read_varint()?;
-            ranges.by_origin.entry(origin).or_default().insert(first, last);
+            ranges.ranges_by_origin.entry(origin).or_default().insert(first, last);
             ranges.range_count += 1;
         }
         Ok(ranges)
@@ -192,17 +194,17 @@ mod tests {
             }
             for seq in 0..32 {
                 prop_assert_eq!(ranges.contains(dot(seq)), set.contains(&seq));
-                prop_assert_eq!(ranges.first_seq_from(dot(0).origin, seq), set.range(seq..).next().copied());
+                prop_assert_eq!(ranges.first_seq_at_or_after(dot(0).origin, seq), set.range(seq..).next().copied());
             }
-            prop_assert_eq!(ranges.highest_seqs().next().map(|(_, last)| last), set.last().copied());
-            prop_assert_eq!(ranges.lowest_ranges().next().map(|(_, first, _)| first), set.first().copied());
+            prop_assert_eq!(ranges.highest_seq_per_origin().next().map(|(_, last)| last), set.last().copied());
+            prop_assert_eq!(ranges.lowest_range_per_origin().next().map(|(_, first, _)| first), set.first().copied());
             let starts = set.iter().filter(|seq| !set.contains(&(*seq - 1))).count();
             prop_assert_eq!(ranges.range_count(), starts);
             let mut bytes = Vec::new();
             ranges.encode(&mut bytes);
-            let decoded = DotRanges::decode(&mut Reader::new(Bytes::from(bytes)));
+            let decoded = DotRanges::decode(&mut ByteReader::new(Bytes::from(bytes)));
             prop_assert_eq!(decoded.as_ref(), Ok(&ranges));
-            ranges.remove_up_to(dot(0).origin, upto);
+            ranges.remove_seqs_up_to(dot(0).origin, upto);
             for seq in 0..32 {
                 prop_assert_eq!(ranges.contains(dot(seq)), seq > upto && set.contains(&seq));
             }
@@ -213,12 +215,12 @@ mod tests {
     fn absorbs_only_ranges_that_continue_the_prefix() {
         let mut ranges = DotRanges::default();
         [3, 4, 6].into_iter().for_each(|seq| ranges.add(dot(seq)));
-        assert_eq!(ranges.absorb_into_prefix(dot(0).origin, 1), 1);
-        assert_eq!(ranges.absorb_into_prefix(dot(0).origin, 2), 4);
+        assert_eq!(ranges.extend_contiguous_prefix(dot(0).origin, 1), 1);
+        assert_eq!(ranges.extend_contiguous_prefix(dot(0).origin, 2), 4);
         assert!(ranges.contains(dot(6)) && ranges.range_count() == 1);
-        assert_eq!(ranges.absorb_into_prefix(dot(0).origin, 9), 9);
+        assert_eq!(ranges.extend_contiguous_prefix(dot(0).origin, 9), 9);
         ranges.add(dot(12));
-        ranges.remove_lowest();
+        ranges.remove_lowest_range();
         assert_eq!(ranges, DotRanges::default());
     }
 }

@@ -6,18 +6,18 @@ use std::collections::BTreeSet;
 use sojourn_model::session::Origin;
 
 use super::eviction_history::EvictionHistory;
-use super::idempotency::IdempotencyWindow;
+use super::idempotency::IdempotencyCache;
 use super::metadata::PartitionMetadata;
-use super::{KeyRange, PartitionState};
+use super::{PartitionKeyRange, PartitionState};
 
 /// The log blocks that still contain entries of a partition that has moved to other nodes.
 #[derive(Debug)]
-pub(in crate::engine) struct PendingCleanup {
+pub(in crate::engine) struct PendingReleaseCleanup {
     /// The number of the first log block that was started after the partition moved away. All of the
     /// partition's obsolete entries are in earlier blocks.
-    pub(in crate::engine) before_block: u64,
+    pub(in crate::engine) obsolete_before_block: u64,
     /// The numbers of the log blocks that contain the partition's obsolete entries.
-    pub(in crate::engine) blocks: BTreeSet<u64>,
+    pub(in crate::engine) blocks_to_rewrite: BTreeSet<u64>,
 }
 
 impl PartitionState {
@@ -28,56 +28,57 @@ impl PartitionState {
     ///
     /// `origin` is this node's current origin. Its last sequence number is kept, so that no write ID is
     /// reused.
-    pub(in crate::engine) fn release(
+    pub(in crate::engine) fn reset_after_release(
         &mut self,
         origin: Origin,
-        before_block: u64,
-        window: IdempotencyWindow,
+        obsolete_before_block: u64,
+        window: IdempotencyCache,
     ) {
         let last_seq = if sojourn_model::injected_bug!(ReleaseForgetsNumbers) {
             0
         } else {
             self.last_assigned_seq(&origin)
         };
-        let blocks = self.log_index.blocks_newest_first().collect();
+        let blocks_to_rewrite = self.log_index.blocks_newest_first().collect();
         // Advance the eviction count, so that store reads that started before the release are treated as
         // stale.
         let evictions = self.eviction_count() + 1;
-        let filter = self.global_filter.take();
-        *self = Self::new(self.slots.range(), PartitionMetadata::default(), window);
-        self.global_filter = filter.inspect(|filter| filter.bump_all_revisions());
+        let filter = self.global_partition_filter.take();
+        *self = Self::new(self.cache_slots.key_range(), PartitionMetadata::default(), window);
+        self.global_partition_filter = filter.inspect(|filter| filter.bump_all_revisions());
         (self.last_seq_at_release, self.eviction_history) =
-            (last_seq, EvictionHistory::starting_at(evictions));
-        self.pending_cleanup = Some(PendingCleanup { before_block, blocks });
+            (last_seq, EvictionHistory::with_eviction_count(evictions));
+        self.pending_cleanup = Some(PendingReleaseCleanup { obsolete_before_block, blocks_to_rewrite });
     }
 
     /// Creates the state, at startup, of a partition that has moved to other nodes but still has data on this
     /// disk.
     pub(in crate::engine) fn new_released(
-        range: KeyRange,
-        window: IdempotencyWindow,
-        before_block: u64,
+        range: PartitionKeyRange,
+        window: IdempotencyCache,
+        obsolete_before_block: u64,
     ) -> Self {
-        let leftovers = PendingCleanup { before_block, blocks: BTreeSet::new() };
+        let leftovers = PendingReleaseCleanup { obsolete_before_block, blocks_to_rewrite: BTreeSet::new() };
         Self { pending_cleanup: Some(leftovers), ..Self::new(range, PartitionMetadata::default(), window) }
     }
 
     /// Returns what remains to be deleted after the partition moved to other nodes, or `None` if the
     /// partition is ready to store data.
-    pub(in crate::engine) fn pending_cleanup(&self) -> Option<&PendingCleanup> {
+    pub(in crate::engine) fn pending_cleanup(&self) -> Option<&PendingReleaseCleanup> {
         self.pending_cleanup.as_ref()
     }
 
     /// Returns whether the partition's entries in the log block `block` are obsolete, because the partition
     /// moved to other nodes after they were written. If so, queues the block for cleanup.
     pub(in crate::engine) fn mark_block_if_obsolete(&mut self, block: u64) -> bool {
-        let leftovers = self.pending_cleanup.as_mut().filter(|leftovers| block < leftovers.before_block);
-        leftovers.map(|leftovers| leftovers.blocks.insert(block)).is_some()
+        let leftovers =
+            self.pending_cleanup.as_mut().filter(|leftovers| block < leftovers.obsolete_before_block);
+        leftovers.map(|leftovers| leftovers.blocks_to_rewrite.insert(block)).is_some()
     }
 
     /// Marks the partition as ready to store data again. Call this once the data from before it moved to
     /// other nodes is deleted from the disk.
-    pub(in crate::engine) fn finish_cleanup(&mut self) {
+    pub(in crate::engine) fn finish_release_cleanup(&mut self) {
         self.pending_cleanup = None;
     }
 
@@ -85,25 +86,25 @@ impl PartitionState {
     /// data is being deleted because it has moved to other nodes.
     pub(in crate::engine) fn has_data(&self) -> bool {
         let is_empty = self.digest.records == 0
-            && self.vectors.highest_received().dots.is_empty()
-            && self.partial_keys.is_empty();
+            && self.received_dots.highest_received_seqs().dots.is_empty()
+            && self.partial_record_keys.is_empty();
         self.pending_cleanup.is_none() && !is_empty
     }
 
     /// Returns the highest sequence number that this node has assigned to a write in this partition since
     /// startup. `local_origin` must be this node's current origin.
     pub(in crate::engine) fn last_assigned_seq(&self, local_origin: &Origin) -> u64 {
-        self.last_seq_at_release.max(self.vectors.contiguous().get(local_origin))
+        self.last_seq_at_release.max(self.received_dots.contiguous_vector().get(local_origin))
     }
 
     /// Estimates the total size of the partition's records in bytes from the cached ones. Returns `None` if
     /// there are records, but none is cached.
-    pub(in crate::engine) fn estimated_record_bytes(&self) -> Option<u64> {
+    pub(in crate::engine) fn estimated_total_record_bytes(&self) -> Option<u64> {
         if self.digest.records == 0 {
             return Some(0);
         }
         let cached_bytes =
-            self.slots_bytes.saturating_sub(self.slots.len() * super::SLOT_OVERHEAD_BYTES) as u64;
-        cached_bytes.saturating_mul(self.digest.records).checked_div(self.cached_count)
+            self.cache_bytes.saturating_sub(self.cache_slots.len() * super::CACHE_SLOT_OVERHEAD_BYTES) as u64;
+        cached_bytes.saturating_mul(self.digest.records).checked_div(self.cached_record_count)
     }
 }

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use sojourn_model::session::Key;
 
 use super::PartitionState;
-use super::deltas::{DeltaState, FieldNames};
+use super::deltas::{FieldNames, RecordDeltaState};
 use super::metadata::PartitionMetadata;
 
 /// The changed records and encoded metadata of one partition, which a checkpoint writes in a single batch.
 #[derive(Debug)]
 pub(in crate::engine) struct CheckpointSnapshot {
-    pub(in crate::engine) records: Vec<DirtyRecord>,
-    pub(in crate::engine) metadata: Vec<u8>,
+    pub(in crate::engine) dirty_records: Vec<DirtyRecord>,
+    pub(in crate::engine) encoded_metadata: Vec<u8>,
 }
 
 /// A changed record in a checkpoint snapshot.
@@ -22,10 +22,10 @@ pub(in crate::engine) struct CheckpointSnapshot {
 pub(in crate::engine) struct DirtyRecord {
     pub(in crate::engine) key: Key,
     /// The encoded record, or `None` if the record was removed.
-    pub(in crate::engine) state: Option<Bytes>,
+    pub(in crate::engine) encoded_record: Option<Bytes>,
     /// How the record differs from its full copy in the store. It is `None` if the store has no copy, or if
     /// that copy is small enough to always be rewritten in full.
-    pub(in crate::engine) delta_state: Option<DeltaState>,
+    pub(in crate::engine) delta_state: Option<RecordDeltaState>,
 }
 
 impl PartitionState {
@@ -37,59 +37,65 @@ impl PartitionState {
         now: Duration,
         base_bytes_min: usize,
     ) -> Option<CheckpointSnapshot> {
-        let is_in_progress = !self.flushing_keys.is_empty() || self.oldest_flushing_block.is_some();
-        if !self.metadata_changed || is_in_progress || self.pending_cleanup.is_some() {
+        let is_in_progress =
+            !self.keys_being_checkpointed.is_empty() || self.oldest_block_being_checkpointed.is_some();
+        if !self.is_metadata_dirty || is_in_progress || self.pending_cleanup.is_some() {
             return None;
         }
-        self.metadata_changed = false;
-        self.flushing_keys = std::mem::take(&mut self.dirty_keys);
-        self.flushing_keys.sort_unstable();
+        self.is_metadata_dirty = false;
+        self.keys_being_checkpointed = std::mem::take(&mut self.dirty_keys);
+        self.keys_being_checkpointed.sort_unstable();
         if sojourn_model::injected_bug!(CheckpointAheadOfRecords) {
-            self.dirty_keys.extend(self.flushing_keys.pop());
+            self.dirty_keys.extend(self.keys_being_checkpointed.pop());
         }
         self.dirty_bytes = 0;
         let digest = self.digest();
-        self.oldest_flushing_block = self.oldest_dirty_block.take();
-        let slots = &mut self.slots;
-        let deltas = &mut self.deltas;
+        self.oldest_block_being_checkpointed = self.oldest_uncheckpointed_block.take();
+        let slots = &mut self.cache_slots;
+        let deltas = &mut self.delta_tracker;
         let snapshot_record = |key: &Key| {
-            let state = slots.get_mut(key).and_then(|slot| {
+            let encoded_record = slots.get_mut(key).and_then(|slot| {
                 // The slot stays pinned until `finish_checkpoint`, because the store still has the old state.
                 slot.is_dirty = false;
-                slot.state.clone()
+                slot.encoded_record.clone()
             });
-            let is_large = state.as_ref().is_some_and(|state| state.len() >= base_bytes_min);
-            DirtyRecord { key: *key, delta_state: deltas.take_for_checkpoint(*key, is_large), state }
+            let is_large =
+                encoded_record.as_ref().is_some_and(|encoded_record| encoded_record.len() >= base_bytes_min);
+            DirtyRecord {
+                key: *key,
+                delta_state: deltas.take_state_for_checkpoint(*key, is_large),
+                encoded_record,
+            }
         };
-        let records = self.flushing_keys.iter().map(snapshot_record).collect();
+        let dirty_records = self.keys_being_checkpointed.iter().map(snapshot_record).collect();
         let needs_digest_rebuild = self.digest_rebuild.is_some();
-        let metadata = PartitionMetadata::encode(
-            &self.vectors,
+        let encoded_metadata = PartitionMetadata::encode(
+            &self.received_dots,
             digest,
             needs_digest_rebuild,
-            &self.partial_keys,
-            &self.ahead_of_log,
+            &self.partial_record_keys,
+            &self.writes_ahead_of_log,
             now,
         );
-        Some(CheckpointSnapshot { records, metadata })
+        Some(CheckpointSnapshot { dirty_records, encoded_metadata })
     }
 
     /// Finishes a checkpoint that was written to the store. Records that have not changed again can now be
     /// evicted. `deltas` lists the records for which only the changed fields were written.
     pub(in crate::engine) fn finish_checkpoint(&mut self, deltas: Vec<(Key, FieldNames)>) {
-        self.oldest_flushing_block = None;
+        self.oldest_block_being_checkpointed = None;
         for (key, entries) in deltas {
-            self.deltas.record_delta_written(&key, entries);
+            self.delta_tracker.on_delta_written(&key, entries);
         }
-        for key in std::mem::take(&mut self.flushing_keys) {
-            let Some(slot) = self.slots.get_mut(&key).filter(|slot| !slot.is_dirty) else { continue };
+        for key in std::mem::take(&mut self.keys_being_checkpointed) {
+            let Some(slot) = self.cache_slots.get_mut(&key).filter(|slot| !slot.is_dirty) else { continue };
             slot.is_pinned = false;
             // Round-trip through `Vec` to free the reference count that `Bytes` allocated when the checkpoint
             // cloned the state.
-            if let Some(state) = slot.state.take_if(|state| state.is_unique()) {
-                slot.state = Some(Vec::from(state).into());
+            if let Some(state) = slot.encoded_record.take_if(|state| state.is_unique()) {
+                slot.encoded_record = Some(Vec::from(state).into());
             }
-            if slot.state.is_none() {
+            if slot.encoded_record.is_none() {
                 self.evict_slot(&key);
             }
         }
@@ -98,12 +104,13 @@ impl PartitionState {
     /// Marks the records that were merged from peers as durable, now that the checkpoint is synced. A record
     /// that has changed again must wait for the next checkpoint.
     pub(in crate::engine) fn on_checkpoint_synced(&mut self) {
-        self.unlogged_keys.retain(|key| self.slots.get_mut(key).is_some_and(|slot| slot.is_dirty));
+        self.keys_with_unlogged_writes
+            .retain(|key| self.cache_slots.get_mut(key).is_some_and(|slot| slot.is_dirty));
     }
 
     /// Returns the oldest log block that crash recovery would need for this partition.
-    pub(in crate::engine) fn oldest_needed_block(&self) -> Option<u64> {
-        self.oldest_flushing_block.or(self.oldest_dirty_block)
+    pub(in crate::engine) fn oldest_block_needed_for_recovery(&self) -> Option<u64> {
+        self.oldest_block_being_checkpointed.or(self.oldest_uncheckpointed_block)
     }
 }
 
@@ -111,24 +118,24 @@ impl PartitionState {
 mod tests {
     use sojourn_model::session::Partition;
 
-    use super::super::{ChangeScope, IdempotencyWindow, KeyRange};
+    use super::super::{ChangeScope, IdempotencyCache, PartitionKeyRange};
     use super::*;
 
     #[test]
     fn record_changed_during_checkpoint_stays_dirty() {
         let mut partition = PartitionState::new(
-            KeyRange::for_partition(Partition(0), 1),
+            PartitionKeyRange::for_partition(Partition(0), 1),
             PartitionMetadata::default(),
-            IdempotencyWindow::new(1, 1),
+            IdempotencyCache::new(1, 1),
         );
         let write = |partition: &mut PartitionState, key, state: &'static str| {
-            let held = partition.cached_state(&key).cloned();
+            let held = partition.cached_record(&key).cloned();
             partition.replace_record(key, held.as_ref(), Some(state.into()), false, ChangeScope::WholeRecord);
-            partition.mark_unlogged(key);
+            partition.mark_record_unlogged(key);
         };
         let start = |partition: &mut PartitionState| {
             let snapshot = partition.start_checkpoint(Duration::ZERO, usize::MAX).unwrap();
-            Vec::from_iter(snapshot.records.iter().map(|taken| taken.key))
+            Vec::from_iter(snapshot.dirty_records.iter().map(|taken| taken.key))
         };
         let unchanged = Key([1; 16]);
         let rewritten = Key([2; 16]);
@@ -138,10 +145,13 @@ mod tests {
         partition.finish_checkpoint(Vec::new());
         partition.on_checkpoint_synced();
         for _ in 0..8 {
-            partition.evict_one();
+            partition.try_evict_one_record();
         }
         assert_eq!(Vec::from_iter(partition.cached_records_after(None)), [(rewritten, Some("new".into()))]);
-        assert!(partition.is_unlogged(&rewritten) && !partition.is_unlogged(&unchanged));
+        assert!(
+            partition.record_has_unlogged_writes(&rewritten)
+                && !partition.record_has_unlogged_writes(&unchanged)
+        );
         assert_eq!(start(&mut partition), [rewritten]);
     }
 }

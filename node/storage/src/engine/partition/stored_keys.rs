@@ -9,7 +9,7 @@ use sojourn_model::session::Key;
 /// the same block, so checking a key costs one memory access per filter layer.
 const WORDS_PER_BLOCK: usize = 8;
 /// The average number of keys per block at which a Bloom filter layer counts as full.
-const KEYS_PER_BLOCK: usize = 48;
+const KEYS_PER_BLOCK_MAX: usize = 48;
 const BITS_SET_PER_KEY: u32 = 7;
 /// The factor by which each new Bloom filter layer is larger than the previous one.
 const LAYER_GROWTH_FACTOR: usize = 4;
@@ -19,9 +19,9 @@ const LAYER_GROWTH_FACTOR: usize = 4;
 pub(super) struct StoredKeyFilter {
     /// The filter that answers lookups. It is `None` until the records that were on disk at startup have been
     /// scanned.
-    active: Option<ScalableBloomFilter>,
+    lookup_filter: Option<ScalableBloomFilter>,
     /// The filter that is being rebuilt. It also receives the keys that are added during the rebuild.
-    rebuilding: Option<ScalableBloomFilter>,
+    filter_being_rebuilt: Option<ScalableBloomFilter>,
 }
 
 /// A Bloom filter that grows by adding a larger layer whenever the last one is full.
@@ -37,38 +37,44 @@ struct BloomLayer {
 impl StoredKeyFilter {
     /// Creates the filter for a partition that has `record_count` records. If the partition is not empty,
     /// `may_contain` returns true for every key until the first rebuild has finished.
-    pub(super) fn new(records: u64) -> Self {
-        Self { active: (records == 0).then(ScalableBloomFilter::default), rebuilding: None }
+    pub(super) fn new(record_count: u64) -> Self {
+        Self {
+            lookup_filter: (record_count == 0).then(ScalableBloomFilter::default),
+            filter_being_rebuilt: None,
+        }
     }
 
     /// Returns whether the store may contain `key`. If this returns false, it definitely does not.
     pub(super) fn may_contain(&self, key: &Key) -> bool {
-        self.active.as_ref().is_none_or(|known| known.may_contain(key))
+        self.lookup_filter.as_ref().is_none_or(|filter| filter.may_contain(key))
     }
 
     /// Adds the key of a newly created record.
     pub(super) fn add(&mut self, key: &Key) {
-        self.active.iter_mut().chain(&mut self.rebuilding).for_each(|filter| filter.add(key));
+        self.lookup_filter
+            .iter_mut()
+            .chain(&mut self.filter_being_rebuilt)
+            .for_each(|filter| filter.add(key));
     }
 
     /// Starts rebuilding the filter, sized for about `record_count` keys.
-    pub(super) fn begin_rebuild(&mut self, records: u64) {
-        let blocks = usize::try_from(records).unwrap_or_default() / KEYS_PER_BLOCK + 1;
-        self.rebuilding =
+    pub(super) fn begin_rebuild(&mut self, record_count: u64) {
+        let blocks = usize::try_from(record_count).unwrap_or_default() / KEYS_PER_BLOCK_MAX + 1;
+        self.filter_being_rebuilt =
             Some(ScalableBloomFilter(vec![BloomLayer::new(blocks + blocks / LAYER_GROWTH_FACTOR)]));
     }
 
     /// Adds scanned keys to the filter that is being rebuilt.
     pub(super) fn add_scanned_keys<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) {
-        if let Some(counted) = &mut self.rebuilding {
-            keys.for_each(|key| counted.add(key));
+        if let Some(filter) = &mut self.filter_being_rebuilt {
+            keys.for_each(|key| filter.add(key));
         }
     }
 
     /// Switches lookups to the rebuilt filter. Call this only after all of the partition's keys have been
     /// added to it.
     pub(super) fn finish_rebuild(&mut self) {
-        self.active = self.rebuilding.take().or(self.active.take());
+        self.lookup_filter = self.filter_being_rebuilt.take().or(self.lookup_filter.take());
     }
 }
 
@@ -81,7 +87,8 @@ impl ScalableBloomFilter {
         if self.may_contain(key) {
             return;
         }
-        let is_full = self.0.last().is_none_or(|last| last.key_count >= last.blocks.len() * KEYS_PER_BLOCK);
+        let is_full =
+            self.0.last().is_none_or(|last| last.key_count >= last.blocks.len() * KEYS_PER_BLOCK_MAX);
         if is_full {
             let blocks = self.0.last().map_or(1, |last| last.blocks.len() * LAYER_GROWTH_FACTOR);
             self.0.push(BloomLayer::new(blocks));
@@ -161,7 +168,7 @@ mod tests {
             || (KEYS..2 * KEYS).filter(|number| keys.may_contain(&key(*number))).count() as u64;
         assert!(false_positives() < KEYS / 10, "{}", false_positives());
         let bytes = keys
-            .active
+            .lookup_filter
             .iter()
             .flat_map(|known| &known.0)
             .map(|layer| layer.blocks.len() * 8 * WORDS_PER_BLOCK);

@@ -4,50 +4,52 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::engine::partition::{EVICTION_STEPS_MAX, PartitionState, SLOT_OVERHEAD_BYTES};
-use crate::engine::shared::{PartitionCell, Shared};
+use crate::engine::partition::{CACHE_SLOT_OVERHEAD_BYTES, PartitionState, SLOTS_EXAMINED_PER_EVICTION_MAX};
+use crate::engine::shared::{EngineShared, PartitionCell};
 
 /// The maximum number of partitions from which one request tries to evict a record.
-const EVICTION_ATTEMPTS_MAX: usize = 4;
+const EVICTION_ATTEMPTS_PER_REQUEST_MAX: usize = 4;
 
-impl Shared {
+impl EngineShared {
     /// Evicts a few records if the cache is over its limit, starting with the partition in `cell`. Every
     /// request that caches a record calls this, which spreads the cost of eviction. If the cache stays well
     /// over its limit, this requests a checkpoint, after which more records can be evicted.
     pub(in crate::engine) fn evict_a_few_records(&self, cell: &PartitionCell) {
         let mut cell = cell;
-        for _ in 0..EVICTION_ATTEMPTS_MAX {
+        for _ in 0..EVICTION_ATTEMPTS_PER_REQUEST_MAX {
             if self.cache_bytes.load(Ordering::Relaxed) <= self.config.cache_bytes_max() {
                 return;
             }
-            self.with_partition(cell, PartitionState::evict_one);
+            self.with_partition_lock(cell, PartitionState::try_evict_one_record);
             cell = self.next_eviction_partition().unwrap_or(cell);
         }
         // Leave a small excess to later requests. The database rewrites a whole page even for one record, so
         // back-to-back checkpoints would cost several times as much.
         let bytes_max = self.config.cache_bytes_max();
         if self.cache_bytes.load(Ordering::Relaxed).saturating_sub(bytes_max) > bytes_max / 32 {
-            self.checkpoint_requested.notify_one();
+            self.checkpoint_request_notify.notify_one();
         }
     }
 
     /// Evicts records until the cache is within its limit, or until no evictable record is left.
     pub(in crate::engine) fn evict_until_within_limit(&self) {
         // The CLOCK algorithm may need two passes over all records to find those that were not used recently.
-        let records = self.cache_bytes.load(Ordering::Relaxed) / SLOT_OVERHEAD_BYTES;
-        let failed_attempts_max = 2 * (records / EVICTION_STEPS_MAX + 2 * self.partition_cells.len());
+        let records = self.cache_bytes.load(Ordering::Relaxed) / CACHE_SLOT_OVERHEAD_BYTES;
+        let failed_attempts_max =
+            2 * (records / SLOTS_EXAMINED_PER_EVICTION_MAX + 2 * self.partition_cells.len());
         let mut failed_attempts = 0;
         while self.cache_bytes.load(Ordering::Relaxed) > self.config.cache_bytes_max()
             && failed_attempts < failed_attempts_max
         {
             let Some(cell) = self.next_eviction_partition() else { return };
-            let freed = self.with_partition(cell, PartitionState::evict_one);
+            let freed = self.with_partition_lock(cell, PartitionState::try_evict_one_record);
             failed_attempts = if freed == 0 { failed_attempts + 1 } else { 0 };
         }
     }
 
     fn next_eviction_partition(&self) -> Option<&PartitionCell> {
-        let next = self.eviction_cursor.fetch_add(1, Ordering::Relaxed) % self.partition_cells.len().max(1);
+        let next = self.next_eviction_partition_index.fetch_add(1, Ordering::Relaxed)
+            % self.partition_cells.len().max(1);
         self.partition_cells.get(next)
     }
 }

@@ -20,11 +20,12 @@ impl Engine {
         wanted: &VersionVector,
         timeout: Duration,
     ) -> Result<(), CausalTokenPending> {
-        let (_, cell) = self.shared.cell_for_key(key).map_err(|_| CausalTokenPending)?;
-        let has_writes = || cell.state.lock().record_covers(key, wanted, self.shared.env.clock.wall_ms());
+        let (_, cell) = self.shared.partition_cell_for_key(key).map_err(|_| CausalTokenPending)?;
+        let has_writes =
+            || cell.state.lock().is_record_up_to_date(key, wanted, self.shared.env.clock.wall_ms());
         let wait = async {
             loop {
-                let advanced = cell.vector_advanced.notified();
+                let advanced = cell.vector_advanced_notify.notified();
                 tokio::pin!(advanced);
                 // Register before checking, so that a vector advance in between is not missed.
                 advanced.as_mut().enable();
@@ -35,7 +36,7 @@ impl Engine {
             }
         };
         if sojourn_model::injected_bug!(TokenIsBelieved) {
-            cell.state.lock().vectors.merge_transferred(wanted);
+            cell.state.lock().received_dots.mark_transferred_writes_received(wanted);
         }
         if has_writes() {
             return Ok(());

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use sojourn_model::session::{Origin, Partition};
 
 use crate::engine::Engine;
-use crate::engine::log::{Block, EntryRun, LogEntry, read_block};
-use crate::engine::shared::Shared;
+use crate::engine::log::{ConsecutiveEntries, LogBlock, LogEntry, read_block};
+use crate::engine::shared::EngineShared;
 
 /// The maximum number of log blocks that one `Engine::read_log` call reads.
 const BLOCKS_PER_PAGE_MAX: usize = 256;
@@ -24,9 +24,9 @@ pub struct LogRange {
     /// The node incarnation that wrote the entries.
     pub origin: Origin,
     /// The sequence number just before the range (exclusive).
-    pub after: u64,
+    pub after_seq: u64,
     /// The last sequence number in the range (inclusive).
-    pub until: u64,
+    pub last_seq: u64,
 }
 
 /// One size-limited page of entries from the requested [`LogRange`]s.
@@ -37,46 +37,50 @@ pub struct LogPage {
     pub entries: Vec<LogEntry>,
     /// The last sequence number that was read from each requested range. Ranges from which nothing was read
     /// are left out.
-    pub read_up_to: BTreeMap<(Partition, Origin), u64>,
+    pub last_seq_read: BTreeMap<(Partition, Origin), u64>,
     /// The partitions in which a requested entry was applied to the records, but is no longer in the log.
-    pub truncated: Vec<Partition>,
+    pub truncated_partitions: Vec<Partition>,
     /// Whether the page reached its size limit, so that more entries may remain.
     pub is_full: bool,
 }
 
 /// Collects the page of log entries that one [`Engine::read_log`] call returns.
 struct LogPageBuilder<'a> {
-    shared: &'a Shared,
+    shared: &'a EngineShared,
     page: LogPage,
     page_bytes: usize,
     /// The entries to read next for each unfinished range, grouped by the number of the log block that
     /// contains them.
-    pending_runs: BTreeMap<u64, RunsByOrigin>,
+    next_entries_by_block: BTreeMap<u64, NextEntriesByOrigin>,
 }
 
 /// For each partition and origin, the consecutive entries to read next, and the last sequence number that was
 /// requested.
-type RunsByOrigin = BTreeMap<(Partition, Origin), (EntryRun, u64)>;
+type NextEntriesByOrigin = BTreeMap<(Partition, Origin), (ConsecutiveEntries, u64)>;
 
 impl Engine {
     /// Reads about `bytes_max` bytes of entries from `ranges`, oldest block first. Returns at least one entry
     /// if any is available.
     pub async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage {
         let shared = &self.shared;
-        let mut reader =
-            LogPageBuilder { shared, page: LogPage::default(), page_bytes: 0, pending_runs: BTreeMap::new() };
-        ranges.iter().for_each(|range| reader.queue_next_run(*range));
+        let mut reader = LogPageBuilder {
+            shared,
+            page: LogPage::default(),
+            page_bytes: 0,
+            next_entries_by_block: BTreeMap::new(),
+        };
+        ranges.iter().for_each(|range| reader.queue_next_entries(*range));
         for _ in 0..BLOCKS_PER_PAGE_MAX {
-            let Some((number, runs)) = reader.pending_runs.pop_first() else { break };
+            let Some((number, runs)) = reader.next_entries_by_block.pop_first() else { break };
             let block = shared.load_log_block(number).await;
-            reader.copy_runs_from_block(block.as_deref(), runs, bytes_max);
+            reader.copy_entries_from_block(block.as_deref(), runs, bytes_max);
             if reader.page.is_full {
                 break;
             }
         }
-        reader.page.is_full |= !reader.pending_runs.is_empty();
-        reader.page.truncated.sort_unstable();
-        reader.page.truncated.dedup();
+        reader.page.is_full |= !reader.next_entries_by_block.is_empty();
+        reader.page.truncated_partitions.sort_unstable();
+        reader.page.truncated_partitions.dedup();
         reader.page
     }
 }
@@ -84,35 +88,45 @@ impl Engine {
 impl LogPageBuilder<'_> {
     /// Looks up the first entries of a range in the log index, and queues them under their log block. Reports
     /// the partition as truncated if the log no longer has them.
-    fn queue_next_run(&mut self, LogRange { partition, origin, after, until }: LogRange) {
+    fn queue_next_entries(&mut self, LogRange { partition, origin, after_seq, last_seq }: LogRange) {
         let Some(cell) = self.shared.partition_cell(partition) else {
-            return self.page.truncated.push(partition);
+            return self.page.truncated_partitions.push(partition);
         };
         let state = cell.state.lock();
-        let last = state.vectors.contiguous().get(&origin).min(until);
-        if last <= after {
-            self.page.read_up_to.insert((partition, origin), until);
+        let last = state.received_dots.contiguous_vector().get(&origin).min(last_seq);
+        if last <= after_seq {
+            self.page.last_seq_read.insert((partition, origin), last_seq);
             return;
         }
-        let first = state.vectors.next_received_seq(origin, after + 1).filter(|first| *first <= last);
+        let first =
+            state.received_dots.next_received_seq(origin, after_seq + 1).filter(|first| *first <= last);
         match first.and_then(|first| {
-            state.log_index.first_run_from(&origin, first).filter(|run| run.first_seq == first)
+            state.log_index.first_entry_run_from_seq(&origin, first).filter(|run| run.first_seq == first)
         }) {
             Some(run) => {
-                let run = EntryRun { last_seq: run.last_seq.min(last), ..run };
-                self.pending_runs.entry(run.block).or_default().insert((partition, origin), (run, until));
+                let run = ConsecutiveEntries { last_seq: run.last_seq.min(last), ..run };
+                self.next_entries_by_block
+                    .entry(run.block_number)
+                    .or_default()
+                    .insert((partition, origin), (run, last_seq));
             }
-            None => self.page.truncated.push(partition),
+            None => self.page.truncated_partitions.push(partition),
         }
     }
 
     /// Copies the entries that `runs` selects from `block` into the page. Then queues the following entries
     /// of each range that is not finished.
-    fn copy_runs_from_block(&mut self, block: Option<&Block>, mut runs: RunsByOrigin, bytes_max: usize) {
-        for entry in block.into_iter().flat_map(Block::entries) {
-            let range_key = (entry.key.partition(self.shared.config.partition_count), entry.origin);
-            let is_next =
-                |(run, _): &&mut (EntryRun, u64)| run.first_seq == entry.seq && run.first_seq <= run.last_seq;
+    fn copy_entries_from_block(
+        &mut self,
+        block: Option<&LogBlock>,
+        mut runs: NextEntriesByOrigin,
+        bytes_max: usize,
+    ) {
+        for entry in block.into_iter().flat_map(LogBlock::entries) {
+            let range_key = (entry.record_key.partition(self.shared.config.partition_count), entry.origin);
+            let is_next = |(run, _): &&mut (ConsecutiveEntries, u64)| {
+                run.first_seq == entry.seq && run.first_seq <= run.last_seq
+            };
             let Some((run, _)) = runs.get_mut(&range_key).filter(is_next) else { continue };
             self.page_bytes += entry.memory_bytes();
             // Always accept the first entry, so that an entry larger than `bytes_max` cannot stall catch-up.
@@ -121,23 +135,23 @@ impl LogPageBuilder<'_> {
                 return;
             }
             run.first_seq += 1;
-            self.page.read_up_to.insert(range_key, entry.seq);
+            self.page.last_seq_read.insert(range_key, entry.seq);
             self.page.entries.push(entry.to_entry());
         }
-        for ((partition, origin), (run, until)) in runs {
+        for ((partition, origin), (run, last_seq)) in runs {
             if run.first_seq <= run.last_seq {
                 // The block was deleted or rewritten after the index was read.
-                self.page.truncated.push(partition);
-            } else if run.last_seq < until {
-                self.queue_next_run(LogRange { partition, origin, after: run.last_seq, until });
+                self.page.truncated_partitions.push(partition);
+            } else if run.last_seq < last_seq {
+                self.queue_next_entries(LogRange { partition, origin, after_seq: run.last_seq, last_seq });
             }
         }
     }
 }
 
-impl Shared {
+impl EngineShared {
     /// Returns a log block from memory or from disk, or `None` if it was deleted or cannot be read.
-    pub(in crate::engine) async fn load_log_block(self: &Arc<Self>, number: u64) -> Option<Arc<Block>> {
+    pub(in crate::engine) async fn load_log_block(self: &Arc<Self>, number: u64) -> Option<Arc<LogBlock>> {
         if let Some(block) = self.log.cached_block(number) {
             return Some(block);
         }

@@ -16,12 +16,12 @@ pub const PREFETCH_BATCH_SIZE: usize = 8;
 const CACHE_LINE_BYTES: usize = 64;
 /// The number of bytes to prefetch from the start of a record. The hardware prefetcher loads the rest of a
 /// longer record.
-const PREFETCH_BYTES_MAX: usize = 1 << 10;
+const PREFETCH_BYTES_PER_RECORD_MAX: usize = 1 << 10;
 
 impl Engine {
     /// Loads the lock of the key's partition into the CPU cache. Call this before [`Self::prefetch_records`],
     /// which takes that lock. This is only a performance hint.
-    pub fn prefetch_partition(&self, key: &Key) {
+    pub fn prefetch_partition_lock(&self, key: &Key) {
         prefetch_index(
             &self.shared.partition_cells,
             key.partition(self.shared.config.partition_count).0.into(),
@@ -31,7 +31,7 @@ impl Engine {
     /// Loads the records for a batch of requests into the CPU cache. Each item is a key and whether the
     /// request will write it. This is only a performance hint: it never waits for a lock, and does not affect
     /// any result.
-    pub fn prefetch(&self, requests: impl Iterator<Item = (Key, bool)>) {
+    pub fn prefetch_records(&self, requests: impl Iterator<Item = (Key, bool)>) {
         let shared = &self.shared;
         let origin = self.origin();
         let lock = |(key, is_write): (Key, bool)| {
@@ -44,11 +44,11 @@ impl Engine {
             partition.prefetch_slot(key);
         }
         for (partition, ..) in locked.iter().filter(|(.., is_write)| *is_write) {
-            partition.prefetch_write(&origin);
+            partition.prefetch_for_write(&origin);
         }
         for (partition, key, _) in &mut locked {
-            let Some(record) = partition.cached_state(key) else { continue };
-            let lines = (0..record.len().min(PREFETCH_BYTES_MAX)).step_by(CACHE_LINE_BYTES);
+            let Some(record) = partition.cached_record(key) else { continue };
+            let lines = (0..record.len().min(PREFETCH_BYTES_PER_RECORD_MAX)).step_by(CACHE_LINE_BYTES);
             lines.for_each(|offset| prefetch_index(record, offset));
         }
     }

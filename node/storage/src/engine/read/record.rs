@@ -6,8 +6,8 @@ use sojourn_model::step::StepError;
 
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
-use crate::engine::partition::{LoadedRecord, Lookup, PartitionState};
-use crate::engine::shared::Shared;
+use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
+use crate::engine::shared::EngineShared;
 
 /// A record's encoded state, and the version vector from which a reader's causal token is built.
 #[derive(Debug, Clone)]
@@ -29,24 +29,26 @@ impl Engine {
     /// [`EngineError::Store`] if the record is not cached and the disk fails.
     pub async fn read(&self, key: Key) -> Result<Option<Record>, EngineError> {
         let shared = &self.shared;
-        let (_, cell) = shared.cell_for_key(&key)?;
+        let (_, cell) = shared.partition_cell_for_key(&key)?;
         let mut loaded: Option<LoadedRecord> = None;
         // The lock is not held during a store read, so look the record up again afterward. If it was evicted
         // in the meantime, the loaded state may be stale and is read again.
         loop {
-            let (lookup, vector) = shared.with_partition(cell, |state| {
-                (state.look_up(&key, loaded.as_ref()), shared.writes_visible_in_record(state, &key))
+            let (lookup, vector) = shared.with_partition_lock(cell, |state| {
+                (state.look_up_record(&key, loaded.as_ref()), shared.writes_visible_in_record(state, &key))
             });
             match lookup {
-                Lookup::Found(state) => {
+                CacheLookup::Found(state) => {
                     if loaded.is_some() {
                         shared.evict_a_few_records(cell);
                     }
                     return Ok(Some(Record { state, vector }));
                 }
-                Lookup::Absent => return Ok(None),
-                Lookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
-                Lookup::CacheMiss { evictions } => loaded = Some(shared.load_record(key, evictions).await?),
+                CacheLookup::Absent => return Ok(None),
+                CacheLookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
+                CacheLookup::CacheMiss { eviction_count } => {
+                    loaded = Some(shared.load_record(key, eviction_count).await?)
+                }
             }
         }
     }
@@ -54,12 +56,12 @@ impl Engine {
     /// Returns a record's encoded state without waiting for the disk, and without the version vector that
     /// [`Self::try_read`] computes. Returns `Some(None)` if the record does not exist, and `None` if the
     /// caller must use `read` instead.
-    pub fn try_read_state(&self, key: Key) -> Option<Option<Bytes>> {
-        let (_, cell) = self.shared.cell_for_key(&key).ok()?;
-        match self.shared.with_partition(cell, |state| state.look_up(&key, None)) {
-            Lookup::Found(state) => Some(Some(state)),
-            Lookup::Absent => Some(None),
-            Lookup::CacheMiss { .. } | Lookup::Quarantined => None,
+    pub fn try_read_encoded_state(&self, key: Key) -> Option<Option<Bytes>> {
+        let (_, cell) = self.shared.partition_cell_for_key(&key).ok()?;
+        match self.shared.with_partition_lock(cell, |state| state.look_up_record(&key, None)) {
+            CacheLookup::Found(state) => Some(Some(state)),
+            CacheLookup::Absent => Some(None),
+            CacheLookup::CacheMiss { .. } | CacheLookup::Quarantined => None,
         }
     }
 
@@ -68,13 +70,13 @@ impl Engine {
     ///
     /// `inspect` runs under the partition's lock. It may read the global partition without risking a
     /// deadlock, because no code waits for another partition while it holds the global partition's lock.
-    pub fn try_inspect<T>(&self, key: Key, inspect: impl FnOnce(Option<&Bytes>) -> T) -> Option<T> {
-        let (_, cell) = self.shared.cell_for_key(&key).ok()?;
+    pub fn try_inspect_record<T>(&self, key: Key, inspect: impl FnOnce(Option<&Bytes>) -> T) -> Option<T> {
+        let (_, cell) = self.shared.partition_cell_for_key(&key).ok()?;
         let mut state = cell.state.lock();
-        if let Some(record) = state.cached_state(&key) {
+        if let Some(record) = state.cached_record(&key) {
             return Some(inspect(Some(record)));
         }
-        matches!(state.look_up(&key, None), Lookup::Absent).then(|| inspect(None))
+        matches!(state.look_up_record(&key, None), CacheLookup::Absent).then(|| inspect(None))
     }
 
     /// Reads a record without waiting for the disk. Returns `Some(None)` if the record does not exist, and
@@ -82,19 +84,19 @@ impl Engine {
     #[must_use]
     pub fn try_read(&self, key: Key) -> Option<Option<Record>> {
         let shared = &self.shared;
-        let (_, cell) = shared.cell_for_key(&key).ok()?;
+        let (_, cell) = shared.partition_cell_for_key(&key).ok()?;
         let look_up_with_vector = |state: &mut PartitionState| {
-            (state.look_up(&key, None), shared.writes_visible_in_record(state, &key))
+            (state.look_up_record(&key, None), shared.writes_visible_in_record(state, &key))
         };
-        match shared.with_partition(cell, look_up_with_vector) {
-            (Lookup::Found(state), vector) => Some(Some(Record { state, vector })),
-            (Lookup::Absent, _) => Some(None),
-            (Lookup::CacheMiss { .. } | Lookup::Quarantined, _) => None,
+        match shared.with_partition_lock(cell, look_up_with_vector) {
+            (CacheLookup::Found(state), vector) => Some(Some(Record { state, vector })),
+            (CacheLookup::Absent, _) => Some(None),
+            (CacheLookup::CacheMiss { .. } | CacheLookup::Quarantined, _) => None,
         }
     }
 }
 
-impl Shared {
+impl EngineShared {
     /// Returns a version vector that covers every write that a reader of the record at `key` may have seen,
     /// for use in a causal token.
     pub(in crate::engine) fn writes_visible_in_record(

@@ -9,8 +9,8 @@ use sojourn_model::session::{Key, Partition};
 use crate::engine::Engine;
 use crate::engine::disk::salvage;
 use crate::engine::error::EngineError;
-use crate::engine::partition::{LoadedRecord, PartitionState, StoredRecord};
-use crate::engine::shared::{Shared, unknown_partition_error};
+use crate::engine::partition::{LoadedRecord, PartitionState, StoreReadOutcome};
+use crate::engine::shared::{EngineShared, unknown_partition_error};
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
 
@@ -19,11 +19,11 @@ type RecordPage = Vec<(Key, Bytes)>;
 
 /// One page of records as read from the store, before the cached records are merged in.
 #[derive(Default)]
-struct StoredPage {
+struct StoredRecordPage {
     records: RecordPage,
     corrupt_keys: Vec<Key>,
     /// The last key that was scanned, or `None` if the scan reached the end of the partition.
-    last_key: Option<Key>,
+    last_scanned_key: Option<Key>,
 }
 
 impl Engine {
@@ -38,12 +38,12 @@ impl Engine {
         after: Option<Key>,
         items_max: usize,
     ) -> Result<Vec<(Key, Bytes)>, EngineError> {
-        self.shared.scan(partition, after, items_max).await
+        self.shared.scan_records(partition, after, items_max).await
     }
 }
 
-impl Shared {
-    pub(in crate::engine) async fn scan(
+impl EngineShared {
+    pub(in crate::engine) async fn scan_records(
         self: &Arc<Self>,
         partition: Partition,
         after: Option<Key>,
@@ -52,7 +52,7 @@ impl Shared {
         let mut records = Vec::new();
         let mut cursor = after;
         loop {
-            let page = self.read_page(partition, cursor, items_max, |_, _, _| {});
+            let page = self.read_record_page(partition, cursor, items_max, |_, _, _| {});
             let (page, end) = page.await?;
             records.extend(page);
             // A short page does not mean the end of the partition, because some of its records may have been
@@ -70,7 +70,7 @@ impl Shared {
     /// The page has at most `items_max` records from the store, and at most as many from the cache.
     /// `use_page` is called with the page under the partition's lock, so no record can change during that
     /// call.
-    pub(in crate::engine) async fn read_page(
+    pub(in crate::engine) async fn read_record_page(
         self: &Arc<Self>,
         partition: Partition,
         after: Option<Key>,
@@ -79,49 +79,57 @@ impl Shared {
     ) -> Result<(RecordPage, Option<Key>), EngineError> {
         let cell = self.partition_cell(partition).ok_or_else(|| unknown_partition_error(partition))?;
         loop {
-            let (has_uncached_records, evictions) = {
+            let (has_uncached_records, eviction_count_before_read) = {
                 let state = cell.state.lock();
                 (state.has_uncached_records(), state.eviction_count())
             };
-            let StoredPage { records, corrupt_keys, last_key } = if has_uncached_records {
+            let StoredRecordPage { records, corrupt_keys, last_scanned_key } = if has_uncached_records {
                 self.run_store_operation(move |shared| shared.read_stored_page(partition, after, items_max))
                     .await?
             } else {
-                StoredPage::default()
+                StoredRecordPage::default()
             };
             let mut records_by_key: BTreeMap<Key, Option<Bytes>> =
                 records.into_iter().map(|(key, state)| (key, Some(state))).collect();
-            let page = self.with_partition(cell, |state| {
+            let page = self.with_partition_lock(cell, |state| {
                 // Read the page again if a record in its range may have been evicted since the store read.
                 // That record could have been changed and checkpointed, which would make this page stale.
-                if state.may_have_evicted_in_range(after, last_key, evictions) {
+                if state.may_have_evicted_in_range(after, last_scanned_key, eviction_count_before_read) {
                     return None;
                 }
                 // Quarantine corrupt records now. If no peer still has such a record, nothing would ever read
                 // it, and it would stay in the record count permanently.
                 for key in corrupt_keys {
-                    let loaded = LoadedRecord { key, stored: StoredRecord::Corrupt, evictions };
-                    state.look_up(&key, Some(&loaded));
+                    let loaded = LoadedRecord {
+                        key,
+                        read_outcome: StoreReadOutcome::Corrupt,
+                        eviction_count_before_read,
+                    };
+                    state.look_up_record(&key, Some(&loaded));
                 }
                 let cached = state.cached_records_after(after);
-                let cached = cached.take_while(|(key, _)| last_key.is_none_or(|last_key| *key <= last_key));
+                let cached = cached.take_while(|(key, _)| {
+                    last_scanned_key.is_none_or(|last_scanned_key| *key <= last_scanned_key)
+                });
                 // Limit the work under the lock. The cache may have far more than a page, and all requests to
                 // the partition wait for this lock.
                 let cached: Vec<_> = cached.take(items_max).collect();
                 // If the cached records fill the page, end it at the last of them, so that no later cached
                 // record is skipped.
-                let last_key = cached
+                let last_scanned_key = cached
                     .last()
                     .filter(|_| cached.len() >= items_max)
-                    .map_or(last_key, |(key, _)| Some(*key));
+                    .map_or(last_scanned_key, |(key, _)| Some(*key));
                 // Cached states override stored ones. A cached `None` is a deletion, and hides the stored
                 // record.
                 records_by_key.extend(cached);
-                records_by_key.retain(|key, _| last_key.is_none_or(|last_key| *key <= last_key));
+                records_by_key.retain(|key, _| {
+                    last_scanned_key.is_none_or(|last_scanned_key| *key <= last_scanned_key)
+                });
                 let live: Vec<_> =
                     records_by_key.into_iter().filter_map(|(key, state)| Some((key, state?))).collect();
-                use_page(state, &live, &last_key);
-                Some((live, last_key))
+                use_page(state, &live, &last_scanned_key);
+                Some((live, last_scanned_key))
             });
             if let Some(page) = page {
                 return Ok(page);
@@ -135,13 +143,13 @@ impl Shared {
         partition: Partition,
         after: Option<Key>,
         items_max: usize,
-    ) -> Result<StoredPage, StoreError> {
+    ) -> Result<StoredRecordPage, StoreError> {
         let range = RecordKey::range(partition, after);
-        let scanned = salvage::scan(
+        let scanned = salvage::scan_tolerating_corruption(
             &*self.store,
             Tree::Records,
             (&range.from, &range.to),
-            RecordKey::BYTES,
+            RecordKey::ENCODED_BYTES,
             items_max,
         )?;
         let is_full = scanned.iter().filter(|(_, state)| state.is_some()).count() >= items_max;
@@ -157,19 +165,19 @@ impl Shared {
             let stored = match state {
                 // A small record never has a delta, so skip that read.
                 Some(state) if state.len() < self.config.base_bytes_min => {
-                    StoredRecord::Intact(state.into(), None)
+                    StoreReadOutcome::Intact(state.into(), None)
                 }
-                Some(state) => self.complete_scanned_record(key, state.into())?,
+                Some(state) => self.validate_and_merge_scanned_record(key, state.into())?,
                 // The value is unreadable. Reading the record individually reports the corruption, so that it
                 // is fetched from peers.
                 None => self.read_stored_record(key)?,
             };
             match stored {
-                StoredRecord::Intact(state, _) => records.push((key, state)),
-                StoredRecord::Corrupt => corrupt_keys.push(key),
-                StoredRecord::Absent => {}
+                StoreReadOutcome::Intact(state, _) => records.push((key, state)),
+                StoreReadOutcome::Corrupt => corrupt_keys.push(key),
+                StoreReadOutcome::Absent => {}
             }
         }
-        Ok(StoredPage { records, corrupt_keys, last_key: last.map(|last| last.key) })
+        Ok(StoredRecordPage { records, corrupt_keys, last_scanned_key: last.map(|last| last.key) })
     }
 }

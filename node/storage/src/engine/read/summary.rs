@@ -10,18 +10,18 @@ impl Engine {
     /// incarnation), it has the sequence number up to which all entries were received. It stops before an
     /// entry that was recently rejected as invalid, so that a peer resends that entry.
     #[must_use]
-    pub fn vector(&self, partition: Partition) -> VersionVector {
+    pub fn advertised_vector(&self, partition: Partition) -> VersionVector {
         self.shared.partition_cell(partition).map_or_else(VersionVector::new, |cell| {
-            cell.state.lock().vectors.advertised(self.shared.env.clock.wall_ms())
+            cell.state.lock().received_dots.advertised_vector(self.shared.env.clock.wall_ms())
         })
     }
 
     /// Returns how many of the log entries in `wanted` this node is missing, according to the version vector
     /// that it advertises for `partition`.
     #[must_use]
-    pub fn count_missing(&self, partition: Partition, wanted: &VersionVector) -> u64 {
+    pub fn count_missing_entries(&self, partition: Partition, wanted: &VersionVector) -> u64 {
         let Some(cell) = self.shared.partition_cell(partition) else { return 0 };
-        cell.state.lock().vectors.missing_count(wanted, || self.shared.env.clock.wall_ms())
+        cell.state.lock().received_dots.count_missing_entries(wanted, || self.shared.env.clock.wall_ms())
     }
 
     /// Returns the version vector of the entries that a partition has received without gaps. Invalid entries
@@ -30,20 +30,20 @@ impl Engine {
     #[must_use]
     pub fn contiguous_vector(&self, partition: Partition) -> (VersionVector, RetiredOrigins) {
         self.shared.partition_cell(partition).map_or_else(Default::default, |cell| {
-            let vectors = &cell.state.lock().vectors;
-            let mut contiguous_dots = vectors.contiguous().clone();
+            let vectors = &cell.state.lock().received_dots;
+            let mut contiguous_dots = vectors.contiguous_vector().clone();
             contiguous_dots.dots.remove(&Origin::RETIRED);
-            (contiguous_dots, vectors.retired().clone())
+            (contiguous_dots, vectors.retired_origins().clone())
         })
     }
 
     /// Returns the highest sequence number that a partition has received from each origin, even if earlier
     /// entries are missing.
     #[must_use]
-    pub fn highest_received(&self, partition: Partition) -> VersionVector {
+    pub fn highest_received_seqs(&self, partition: Partition) -> VersionVector {
         self.shared
             .partition_cell(partition)
-            .map_or_else(VersionVector::new, |cell| cell.state.lock().vectors.highest_received())
+            .map_or_else(VersionVector::new, |cell| cell.state.lock().received_dots.highest_received_seqs())
     }
 
     /// Returns a version vector that covers every write that any record of a partition may contain. That
@@ -79,10 +79,10 @@ impl Engine {
         self.contiguous_vector(partition)
     }
 
-    #[deprecated(note = "renamed to `highest_received`")]
+    #[deprecated(note = "renamed to `highest_received_seqs`")]
     #[doc(hidden)]
     pub fn seen(&self, partition: Partition) -> VersionVector {
-        self.highest_received(partition)
+        self.highest_received_seqs(partition)
     }
 
     #[deprecated(note = "renamed to `writes_visible_in_partition`")]
@@ -95,5 +95,13 @@ impl Engine {
     #[doc(hidden)]
     pub fn records(&self, partition: Partition) -> u64 {
         self.record_count(partition)
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `advertised_vector`")]
+    #[doc(hidden)]
+    pub fn vector(&self, partition: Partition) -> VersionVector {
+        self.advertised_vector(partition)
     }
 }

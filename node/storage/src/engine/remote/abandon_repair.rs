@@ -5,7 +5,7 @@ use sojourn_model::session::{Key, VersionVector};
 
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
-use crate::engine::partition::{Lookup, PartitionState};
+use crate::engine::partition::{CacheLookup, PartitionState};
 
 impl Engine {
     /// Stops trying to repair a record that was lost on disk, if a peer's report proves that the record was
@@ -17,24 +17,28 @@ impl Engine {
     ///
     /// # Errors
     /// Returns [`EngineError::Store`] if the disk fails.
-    pub async fn abandon_repair(&self, key: Key, vector: &VersionVector) -> Result<bool, EngineError> {
+    pub async fn abandon_repair_if_deleted(
+        &self,
+        key: Key,
+        vector: &VersionVector,
+    ) -> Result<bool, EngineError> {
         let shared = &self.shared;
-        let (_, cell) = shared.cell_for_key(&key)?;
+        let (_, cell) = shared.partition_cell_for_key(&key)?;
         let mut loaded = None;
         loop {
             let try_abandon = |partition: &mut PartitionState| {
-                let lookup = partition.look_up(&key, loaded.as_ref());
+                let lookup = partition.look_up_record(&key, loaded.as_ref());
                 let now = shared.env.clock.monotonic();
-                let was_deleted_by_peer = matches!(lookup, Lookup::Quarantined)
+                let was_deleted_by_peer = matches!(lookup, CacheLookup::Quarantined)
                     && partition.are_lost_writes_covered(&key, vector, now);
                 if was_deleted_by_peer && !sojourn_model::injected_bug!(GoneIsWaitedFor) {
                     partition.abandon_repair(key);
                 }
                 (lookup, was_deleted_by_peer)
             };
-            match shared.with_partition(cell, try_abandon) {
-                (Lookup::CacheMiss { evictions }, _) => {
-                    loaded = Some(shared.load_record(key, evictions).await?)
+            match shared.with_partition_lock(cell, try_abandon) {
+                (CacheLookup::CacheMiss { eviction_count }, _) => {
+                    loaded = Some(shared.load_record(key, eviction_count).await?)
                 }
                 (_, was_deleted_by_peer) => return Ok(was_deleted_by_peer),
             }
@@ -43,9 +47,9 @@ impl Engine {
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `abandon_repair`")]
+    #[deprecated(note = "renamed to `abandon_repair_if_deleted`")]
     #[doc(hidden)]
     pub async fn forgo(&self, key: Key, vector: &VersionVector) -> Result<bool, EngineError> {
-        self.abandon_repair(key, vector).await
+        self.abandon_repair_if_deleted(key, vector).await
     }
 }

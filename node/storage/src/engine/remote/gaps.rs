@@ -25,7 +25,7 @@ impl Engine {
         let mut gaps = Vec::new();
         for (partition, cell) in (0..).map(Partition).zip(&self.shared.partition_cells) {
             let state = cell.state.lock();
-            let first_gaps = state.vectors.first_gaps();
+            let first_gaps = state.received_dots.first_gap_per_origin();
             gaps.extend(first_gaps.map(|(origin, first, last)| Gap { partition, origin, first, last }));
         }
         gaps
@@ -37,19 +37,19 @@ impl Engine {
     #[must_use]
     pub fn has_entry_in_gap(&self, gap: Gap) -> bool {
         self.shared.partition_cell(gap.partition).is_some_and(|cell| {
-            let vectors = &cell.state.lock().vectors;
+            let vectors = &cell.state.lock().received_dots;
             let next = vectors.next_received_seq(gap.origin, gap.first);
-            next.is_some_and(|seq| seq <= gap.last) || vectors.retired().contains(gap.origin)
+            next.is_some_and(|seq| seq <= gap.last) || vectors.retired_origins().contains(gap.origin)
         })
     }
 
     /// Returns whether a partition's version vector counts entries as received that were never applied,
     /// because they were invalid or no replica had them.
     #[must_use]
-    pub fn has_rejected_or_skipped(&self, partition: Partition) -> bool {
+    pub fn has_rejected_or_skipped_entries(&self, partition: Partition) -> bool {
         self.shared
             .partition_cell(partition)
-            .is_some_and(|cell| cell.state.lock().vectors.has_rejected_or_skipped())
+            .is_some_and(|cell| cell.state.lock().received_dots.has_rejected_or_skipped_entries())
     }
 
     /// Advances the version vector past a range of missing log entries. Call this only if no other node has
@@ -57,8 +57,8 @@ impl Engine {
     pub fn skip_gap(&self, gap: Gap) {
         let Some(cell) = self.shared.partition_cell(gap.partition) else { return };
         let Gap { partition, origin, first, last } = gap;
-        let is_skipped = self.shared.with_partition(cell, |state| {
-            let was_still_open = state.vectors.skip_gap((origin, first, last));
+        let is_skipped = self.shared.with_partition_lock(cell, |state| {
+            let was_still_open = state.received_dots.skip_gap((origin, first, last));
             if was_still_open {
                 state.mark_metadata_changed();
             }
@@ -74,8 +74,8 @@ impl Engine {
                 entries,
                 "entries were lost together with the node that wrote them"
             );
-            cell.vector_advanced.notify_waiters();
-            self.shared.notify_unlogged_advance();
+            cell.vector_advanced_notify.notify_waiters();
+            self.shared.notify_out_of_band_vector_change();
         }
     }
 }
@@ -87,10 +87,10 @@ impl Engine {
         self.has_entry_in_gap(gap)
     }
 
-    #[deprecated(note = "renamed to `has_rejected_or_skipped`")]
+    #[deprecated(note = "renamed to `has_rejected_or_skipped_entries`")]
     #[doc(hidden)]
     pub fn lacks_some(&self, partition: Partition) -> bool {
-        self.has_rejected_or_skipped(partition)
+        self.has_rejected_or_skipped_entries(partition)
     }
 
     #[deprecated(note = "renamed to `skip_gap`")]

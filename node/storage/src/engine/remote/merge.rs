@@ -6,16 +6,16 @@ use sojourn_model::session::codec::patch::Patch;
 use sojourn_model::session::{DecodeError, Key, Liveness, Session, SessionView};
 
 use crate::engine::partition::deltas::ChangeScope;
-use crate::engine::partition::{LoadedRecord, Lookup, PartitionState};
-use crate::engine::shared::Shared;
+use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
+use crate::engine::shared::EngineShared;
 
 /// A change to a record that a merge has computed but not yet applied.
-pub(in crate::engine) struct RecordChange {
+pub(in crate::engine) struct PendingRecordChange {
     /// The encoded state before the merge, or `None` if there was no record.
     pub(in crate::engine) old_state: Option<Bytes>,
     /// The encoded state after the merge.
     pub(in crate::engine) new_state: Bytes,
-    pub(in crate::engine) is_partial: bool,
+    pub(in crate::engine) is_new_state_partial: bool,
     pub(in crate::engine) change_scope: ChangeScope,
     /// Whether the merge revokes or expires a session that still had its content, and so drops that content.
     pub(in crate::engine) ends_session: bool,
@@ -23,17 +23,17 @@ pub(in crate::engine) struct RecordChange {
 
 /// The result of merging a peer's full state, or a single replicated write, into a record.
 pub(in crate::engine) enum MergeOutcome {
-    Changed(RecordChange),
+    Changed(PendingRecordChange),
     Unchanged,
     /// No record exists and the session's retention period has ended, so no record is created.
-    PastRetention,
+    RetentionExpired,
     /// The record is not cached, and must be read from the store before it can be merged.
     CacheMiss {
-        evictions: u64,
+        eviction_count: u64,
     },
 }
 
-impl Shared {
+impl EngineShared {
     /// Computes the result of merging `other` into the record for `key`, without applying it.
     pub(super) fn compute_merge(
         &self,
@@ -43,27 +43,32 @@ impl Shared {
         loaded: Option<&LoadedRecord>,
         now_ms: u64,
     ) -> Result<MergeOutcome, DecodeError> {
-        let existing = match partition.look_up(&key, loaded) {
-            Lookup::CacheMiss { evictions } => return Ok(MergeOutcome::CacheMiss { evictions }),
-            Lookup::Found(existing) => Some(existing),
+        let existing = match partition.look_up_record(&key, loaded) {
+            CacheLookup::CacheMiss { eviction_count } => {
+                return Ok(MergeOutcome::CacheMiss { eviction_count });
+            }
+            CacheLookup::Found(existing) => Some(existing),
             // A lost record's full state is fetched from peers. Until then, incoming fragments form a partial
             // record.
-            Lookup::Absent | Lookup::Quarantined => None,
+            CacheLookup::Absent | CacheLookup::Quarantined => None,
         };
         // Do not recreate a record that the sweep may already have deleted. An existing record is always
         // merged, because the incoming state may be a revocation.
         match existing {
-            None if self.is_removable(&other, now_ms) => Ok(MergeOutcome::PastRetention),
-            Some(_) if sojourn_model::injected_bug!(OverIsNotMerged) && self.is_removable(&other, now_ms) => {
+            None if self.can_delete_record(&other, now_ms) => Ok(MergeOutcome::RetentionExpired),
+            Some(_)
+                if sojourn_model::injected_bug!(OverIsNotMerged)
+                    && self.can_delete_record(&other, now_ms) =>
+            {
                 Ok(MergeOutcome::Unchanged)
             }
-            existing => self.merge_encoded(existing, other),
+            existing => self.merge_into_encoded_record(existing, other),
         }
     }
 
     /// Computes the result of merging `other` into the encoded record `existing`. Any error is caused by
     /// `other`, because `existing` was validated when it was read from the store.
-    pub(in crate::engine) fn merge_encoded(
+    pub(in crate::engine) fn merge_into_encoded_record(
         &self,
         existing: Option<Bytes>,
         other: Session,
@@ -80,7 +85,7 @@ impl Shared {
                 let new_state = other.encode();
                 (other, new_state, false)
             }
-            Some(existing) if is_same_generation => self.merge_same_generation(existing, other)?,
+            Some(existing) if is_same_generation => self.merge_within_same_generation(existing, other)?,
             Some(existing) => self.merge_via_full_decode(existing, other)?,
         };
         if existing.as_ref() == Some(&new_state) {
@@ -92,12 +97,12 @@ impl Shared {
             Session::decode(&new_state, &self.decode_limits)?;
         }
         // Time 0 is before every deadline, so this checks only whether the session is partial.
-        let is_partial = session.liveness(0) == Liveness::Partial;
+        let is_new_state_partial = session.liveness(0) == Liveness::Partial;
         let ends_session = was_live && session.has_ended();
-        Ok(MergeOutcome::Changed(RecordChange {
+        Ok(MergeOutcome::Changed(PendingRecordChange {
             old_state: existing,
             new_state,
-            is_partial,
+            is_new_state_partial,
             change_scope,
             ends_session,
         }))
@@ -106,12 +111,12 @@ impl Shared {
     /// Merges `other` into a record, and decodes only the affected fields if possible. Returns the merged
     /// session (which may have only those fields), the new encoded record, and whether the session still had
     /// its content before the merge.
-    fn merge_same_generation(
+    fn merge_within_same_generation(
         &self,
         record: &Bytes,
         other: Session,
     ) -> Result<(Session, Bytes, bool), DecodeError> {
-        if let Some((session, state)) = self.merge_via_excerpt(record, &other)? {
+        if let Some((session, state)) = self.merge_via_partial_decode(record, &other)? {
             if self.config.verify_excerpts {
                 let is_same = self.merge_via_full_decode(record, other)?.1 == state;
                 assert!(is_same, "merging into an excerpt differs from merging into the whole session");
@@ -123,12 +128,13 @@ impl Shared {
 
     /// Merges `other` into a record by decoding only the fields that `other` changes. Returns `None` if the
     /// merge needs the whole session.
-    fn merge_via_excerpt(
+    fn merge_via_partial_decode(
         &self,
         record: &Bytes,
         other: &Session,
     ) -> Result<Option<(Session, Bytes)>, DecodeError> {
-        let Some((mut session, source)) = excerpt::decode_for_merge(record, other, &self.decode_limits)?
+        let Some((mut session, source)) =
+            excerpt::decode_excerpt_for_merge(record, other, &self.decode_limits)?
         else {
             return Ok(None);
         };
@@ -157,13 +163,13 @@ impl Shared {
         key: &Key,
         fragment: &Session,
     ) -> Option<Patch> {
-        let record = partition.cached_state(key)?;
+        let record = partition.cached_record(key)?;
         let patch = Patch::from_fragment(record, fragment, &self.decode_limits)?;
         (patch.patched_len(record) <= self.config.limits.session_bytes_max).then_some(patch)
     }
 
     /// Applies a patch from [`Self::build_merge_patch`] to the cached record.
-    pub(in crate::engine) fn apply_patch(
+    pub(in crate::engine) fn apply_merge_patch(
         &self,
         partition: &mut PartitionState,
         key: Key,
@@ -171,24 +177,36 @@ impl Shared {
         fragment: &Session,
     ) {
         let full_merge =
-            || Some(self.merge_via_full_decode(partition.cached_state(&key)?, fragment.clone()).ok()?.1);
+            || Some(self.merge_via_full_decode(partition.cached_record(&key)?, fragment.clone()).ok()?.1);
         let expected = self.config.verify_excerpts.then(full_merge);
         let names = fragment.body().into_iter().flat_map(|body| body.attributes.keys());
         partition.patch_record(key, &patch, names.map(|name| &**name));
-        let is_same = expected.is_none_or(|it| it.as_ref() == partition.cached_state(&key));
+        let is_same = expected.is_none_or(|it| it.as_ref() == partition.cached_record(&key));
         assert!(is_same, "patching differs from merging into the whole session");
     }
 
     /// Replaces a record with its merged state. If the merge drops the session's content, caches the old
     /// state for the change feed. If the record still lacks writes, requests its full state from peers.
-    pub(super) fn apply_change(&self, partition: &mut PartitionState, key: Key, change: RecordChange) {
-        let RecordChange { old_state, new_state, is_partial, change_scope, ends_session } = change;
-        partition.replace_record(key, old_state.as_ref(), Some(new_state), is_partial, change_scope);
+    pub(super) fn apply_record_change(
+        &self,
+        partition: &mut PartitionState,
+        key: Key,
+        change: PendingRecordChange,
+    ) {
+        let PendingRecordChange { old_state, new_state, is_new_state_partial, change_scope, ends_session } =
+            change;
+        partition.replace_record(
+            key,
+            old_state.as_ref(),
+            Some(new_state),
+            is_new_state_partial,
+            change_scope,
+        );
         if let Some(old_state) = old_state.filter(|_| ends_session) {
-            self.ended_cache.insert(key, old_state, None);
+            self.ended_session_cache.insert(key, old_state, None);
         }
-        if is_partial {
-            self.partial_keys.push(key);
+        if is_new_state_partial {
+            self.partial_record_queue.push(key);
         }
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_model::session::{Key, Partition, Session, VersionVector};
-use sojourn_model::validate::replicated::{newest_hlc, validate_state};
+use sojourn_model::validate::replicated::{check_no_forged_local_writes, newest_hlc};
 
 use super::merge::MergeOutcome;
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
-use crate::engine::shared::{PartitionCell, Shared, unknown_partition_error};
+use crate::engine::shared::{EngineShared, PartitionCell, unknown_partition_error};
 
 /// Describes which writes are contained in the full records (states) that a peer sent.
 ///
@@ -51,7 +51,7 @@ impl WriteCoverage {
 }
 
 /// The result of merging one full state from a peer.
-enum StateOutcome {
+enum StateMergeOutcome {
     Merged,
     Rejected,
     /// The state was not merged, because its timestamp is too far ahead of this node's clock.
@@ -85,8 +85,8 @@ impl Engine {
         {
             // Record the transfer before any of its records becomes readable, because a reader's causal token
             // must cover the writes in that record.
-            shared.with_partition(cell, |state| {
-                state.record_incoming_transfer(seen, shared.env.clock.monotonic())
+            shared.with_partition_lock(cell, |state| {
+                state.track_incoming_transfer(seen, shared.env.clock.monotonic())
             });
         }
         if cell.state.lock().pending_cleanup().is_some() {
@@ -103,13 +103,13 @@ impl Engine {
                 continue;
             }
             if state.is_empty() {
-                shared.mark_missing(cell, key, &covered);
+                shared.mark_missing_from_transfer(cell, key, &covered);
                 continue;
             }
-            match shared.merge_state(cell, key, &state, &covered).await? {
-                StateOutcome::Merged => {}
-                StateOutcome::Rejected => rejected_count += 1,
-                StateOutcome::FutureTimestamp => future_count += 1,
+            match shared.merge_peer_state(cell, key, &state, &covered).await? {
+                StateMergeOutcome::Merged => {}
+                StateMergeOutcome::Rejected => rejected_count += 1,
+                StateMergeOutcome::FutureTimestamp => future_count += 1,
             }
         }
         if rejected_count > 0 {
@@ -121,91 +121,92 @@ impl Engine {
             return Err(EngineError::NotReady { detail });
         }
         if let WriteCoverage::Partition { mut whole, .. } = covered {
-            let local_origin = shared.origin();
-            shared.with_partition(cell, |state| {
+            let local_origin = shared.local_origin();
+            shared.with_partition_lock(cell, |state| {
                 // A peer must not advance this node's origin past the last sequence number that this node
                 // assigned. The next local write would be numbered after it, leaving a gap that no node can
                 // fill.
                 let last_assigned_seq = state.last_assigned_seq(&local_origin);
                 whole.dots.entry(local_origin).and_modify(|seq| *seq = last_assigned_seq.min(*seq));
                 whole.dots.retain(|_, seq| *seq > 0);
-                state.vectors.merge_transferred(&whole);
+                state.received_dots.mark_transferred_writes_received(&whole);
                 state.mark_metadata_changed();
             });
-            cell.vector_advanced.notify_waiters();
-            shared.notify_unlogged_advance();
+            cell.vector_advanced_notify.notify_waiters();
+            shared.notify_out_of_band_vector_change();
         }
         Ok(())
     }
 }
 
-impl Shared {
+impl EngineShared {
     /// Queues a record to be fetched from other peers, because the peer that is copying the partition has no
     /// complete copy of it. Does nothing unless `covered` is `WholePartition`.
-    fn mark_missing(&self, cell: &PartitionCell, key: Key, covered: &WriteCoverage) {
+    fn mark_missing_from_transfer(&self, cell: &PartitionCell, key: Key, covered: &WriteCoverage) {
         let WriteCoverage::Partition { whole, .. } = covered else { return };
-        self.with_partition(cell, |partition| partition.mark_missing(key, whole));
-        self.partial_keys.push(key);
+        self.with_partition_lock(cell, |partition| partition.mark_missing_from_transfer(key, whole));
+        self.partial_record_queue.push(key);
     }
 
-    async fn merge_state(
+    async fn merge_peer_state(
         self: &Arc<Self>,
         cell: &PartitionCell,
         key: Key,
         state: &Bytes,
         covered: &WriteCoverage,
-    ) -> Result<StateOutcome, EngineError> {
+    ) -> Result<StateMergeOutcome, EngineError> {
         let Ok(session) = Session::decode(state, &self.decode_limits) else {
-            return Ok(StateOutcome::Rejected);
+            return Ok(StateMergeOutcome::Rejected);
         };
         let now_ms = self.env.clock.wall_ms();
         if sojourn_model::injected_bug!(TransferDropsRevocations) && session.body().is_none() {
-            return Ok(StateOutcome::Merged);
+            return Ok(StateMergeOutcome::Merged);
         }
         let mut loaded = None;
         loop {
             let now = self.env.clock.monotonic();
             let merge = |partition: &mut PartitionState| {
-                if validate_state(&session, self.local_writes(partition)).is_err() {
-                    return Err(StateOutcome::Rejected);
+                if check_no_forged_local_writes(&session, self.local_origin_and_last_seq(partition)).is_err()
+                {
+                    return Err(StateMergeOutcome::Rejected);
                 }
                 // A state with a timestamp too far in the future is not merged, and does not advance this
                 // node's clock.
                 let offset_max_ms = self.config.clock_offset_max_ms;
-                if self.hlc.lock().observe(newest_hlc(&session), now_ms, offset_max_ms).is_err() {
-                    return Err(StateOutcome::FutureTimestamp);
+                if self.hybrid_clock.lock().observe(newest_hlc(&session), now_ms, offset_max_ms).is_err() {
+                    return Err(StateMergeOutcome::FutureTimestamp);
                 }
                 match self.compute_merge(partition, key, session.clone(), loaded.as_ref(), now_ms) {
-                    Ok(MergeOutcome::CacheMiss { evictions }) => return Ok(Some(evictions)),
+                    Ok(MergeOutcome::CacheMiss { eviction_count }) => return Ok(Some(eviction_count)),
                     // The session's retention period has ended, so a lost copy no longer needs repair.
-                    Ok(MergeOutcome::PastRetention) => partition.abandon_repair(key),
+                    Ok(MergeOutcome::RetentionExpired) => partition.abandon_repair(key),
                     // Ignore a state that may be missing some of a lost record's writes. The record stays
                     // lost.
-                    Ok(_) if !partition.try_accept_restore(&key, covered.guaranteed_writes(), now) => {}
+                    Ok(_) if !partition.try_accept_peer_state(&key, covered.guaranteed_writes(), now) => {}
                     Ok(MergeOutcome::Changed(change)) => {
-                        self.apply_change(partition, key, change);
+                        self.apply_record_change(partition, key, change);
                         // The log has no entry for this change, so only a checkpoint can make it durable.
-                        partition.mark_unlogged(key);
+                        partition.mark_record_unlogged(key);
                         if let WriteCoverage::EachRecord { whole, seen } = covered
                             && !sojourn_model::injected_bug!(TokenForgetsRepairs)
                         {
-                            partition.record_state_merge(key, (whole, seen), now);
+                            partition.track_merged_peer_state(key, (whole, seen), now);
                         }
                     }
-                    Ok(MergeOutcome::Unchanged) if session.complete => partition.mark_complete(&key),
+                    Ok(MergeOutcome::Unchanged) if session.complete => partition.mark_record_complete(&key),
                     Ok(MergeOutcome::Unchanged) => {}
-                    Err(_) => return Err(StateOutcome::Rejected),
+                    Err(_) => return Err(StateMergeOutcome::Rejected),
                 }
                 Ok(None)
             };
-            match self.with_partition(cell, merge) {
-                Ok(Some(evictions)) => loaded = Some(self.load_record(key, evictions).await?),
+            match self.with_partition_lock(cell, merge) {
+                Ok(Some(eviction_count)) => loaded = Some(self.load_record(key, eviction_count).await?),
                 Ok(None) => break,
                 Err(outcome) => return Ok(outcome),
             }
         }
         self.evict_a_few_records(cell);
-        Ok(StateOutcome::Merged)
+        Ok(StateMergeOutcome::Merged)
     }
 }
 

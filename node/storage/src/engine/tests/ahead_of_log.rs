@@ -8,7 +8,7 @@ async fn engines_with_record_ahead_of_log(one: &TestNode, two: &TestNode) -> (Ar
     let from = one.open();
     let to = two.open();
     run_command(&from, 1, create_command()).await.unwrap();
-    to.apply(all_log_entries(&from).await).await.unwrap();
+    to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
     run_command(&from, 1, set_attribute("a", "b")).await.unwrap();
     run_command(&from, 2, create_command()).await.unwrap();
     let full = from.read(key(1)).await.unwrap().unwrap();
@@ -23,7 +23,10 @@ async fn token_covers_writes_merged_ahead_of_log() {
     let two = TestNode::new(2);
     let (from, to) = engines_with_record_ahead_of_log(&one, &two).await;
     let read = to.read(key(1)).await.unwrap().unwrap();
-    assert_eq!((read.vector.get(&from.origin()), to.vector(Partition(0)).get(&from.origin())), (3, 1));
+    assert_eq!(
+        (read.vector.get(&from.origin()), to.advertised_vector(Partition(0)).get(&from.origin())),
+        (3, 1)
+    );
     assert_eq!(to.wait_for_writes(&key(1), &read.vector, Duration::ZERO).await, Ok(()), "it is here");
     assert_eq!(
         to.wait_for_writes(&key(2), &read.vector, Duration::ZERO).await,
@@ -47,7 +50,10 @@ async fn token_covers_writes_ahead_of_log_after_restart() {
     to.persist().await.unwrap();
     let to = two.crash_and_reopen(to);
     let read = to.read(key(1)).await.unwrap().unwrap();
-    assert_eq!((read.vector.get(&from.origin()), to.vector(Partition(0)).get(&from.origin())), (3, 1));
+    assert_eq!(
+        (read.vector.get(&from.origin()), to.advertised_vector(Partition(0)).get(&from.origin())),
+        (3, 1)
+    );
     assert_eq!(to.wait_for_writes(&key(1), &read.vector, Duration::ZERO).await, Ok(()), "it is here");
     advance_clock(&two, 600_000);
     assert_eq!(to.read(key(1)).await.unwrap().unwrap().vector.get(&from.origin()), 1, "it never came");
@@ -85,8 +91,8 @@ async fn lost_record_is_not_restored_from_peer_missing_its_latest_writes() {
     let behind = three.open();
     run_command(&from, 1, create_command()).await.unwrap();
     let entries = all_log_entries(&from).await;
-    to.apply(entries.clone()).await.unwrap();
-    behind.apply(entries).await.unwrap();
+    to.apply_remote_entries(entries.clone()).await.unwrap();
+    behind.apply_remote_entries(entries).await.unwrap();
     run_command(&from, 1, revoke_command()).await.unwrap();
     let revoked = from.read(key(1)).await.unwrap().unwrap();
     let state = vec![(key(1), revoked.state)];
@@ -100,8 +106,11 @@ async fn lost_record_is_not_restored_from_peer_missing_its_latest_writes() {
     let live = behind.read(key(1)).await.unwrap().unwrap();
     let live_states = vec![(key(1), live.state)];
     to.merge_states(Partition(0), live_states.clone(), record_coverage(live.vector.clone())).await.unwrap();
-    assert!(!to.abandon_repair(key(1), &live.vector).await.unwrap());
-    assert_eq!(to.list_partial_keys(Partition(0), 9), [key(1)], "that peer may not have had the end");
+    assert!(!to.abandon_repair_if_deleted(key(1), &live.vector).await.unwrap());
+    assert_eq!(to.list_partial_record_keys(Partition(0), 9), [key(1)], "that peer may not have had the end");
     advance_clock(&two, 600_000);
-    assert!(to.abandon_repair(key(1), &live.vector).await.unwrap(), "it is not waited for for ever");
+    assert!(
+        to.abandon_repair_if_deleted(key(1), &live.vector).await.unwrap(),
+        "it is not waited for for ever"
+    );
 }

@@ -37,18 +37,19 @@ async fn catch_up_reads_each_block_about_once_across_partitions() {
     let spawn = Arc::new(CountingSpawn::default());
     let engine = node.open_with_store_and_spawner(Arc::new(node.disk.open()), spawn.clone());
     let mut ranges: Vec<_> = (0..64)
-        .map(|number| LogRange { partition: Partition(number), origin, after: 0, until: 16 })
+        .map(|number| LogRange { partition: Partition(number), origin, after_seq: 0, last_seq: 16 })
         .collect();
     let mut entries = 0;
     while !ranges.is_empty() {
         let page = engine.read_log(&ranges, 16 << 10).await;
-        assert_eq!(page.truncated, []);
-        assert!(page.entries.iter().map(LogEntry::bytes).sum::<usize>() <= 16 << 10);
+        assert_eq!(page.truncated_partitions, []);
+        assert!(page.entries.iter().map(LogEntry::memory_bytes).sum::<usize>() <= 16 << 10);
         entries += page.entries.len();
         for range in &mut ranges {
-            range.after = page.read_up_to.get(&(range.partition, origin)).copied().unwrap_or(range.after);
+            range.after_seq =
+                page.last_seq_read.get(&(range.partition, origin)).copied().unwrap_or(range.after_seq);
         }
-        ranges.retain(|range| range.after < range.until);
+        ranges.retain(|range| range.after_seq < range.last_seq);
     }
     assert_eq!(entries, 4 * 255);
     let reads = spawn.0.load(Ordering::Relaxed);
@@ -61,14 +62,14 @@ async fn throttle_delays_writes_but_not_revocations() {
     let engine = node.open();
     run_command(&engine, 1, create_command()).await.unwrap();
     run_command(&engine, 2, create_command()).await.unwrap();
-    engine.throttle(Duration::from_millis(START_MS + 300));
+    engine.throttle_writes_until(Duration::from_millis(START_MS + 300));
 
     assert!(engine.try_execute(key(1), &add_to_counter(1), &ExecuteOptions::default()).is_none());
     let mut write = Box::pin(run_command(&engine, 1, add_to_counter(1)));
     assert!(futures::poll!(&mut write).is_pending());
     assert!(futures::poll!(Box::pin(run_command(&engine, 2, revoke_command()))).is_ready());
 
-    engine.throttle(Duration::ZERO);
+    engine.throttle_writes_until(Duration::ZERO);
     assert!(matches!(futures::poll!(&mut write), std::task::Poll::Ready(Ok(_))));
     assert_eq!(engine.stats().throttled_writes, 1);
 }

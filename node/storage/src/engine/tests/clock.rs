@@ -9,16 +9,16 @@ async fn rejects_writes_while_clock_is_out_of_sync() {
     let node = TestNode::new(1);
     let engine = node.open();
     run_command(&engine, 1, create_command()).await.unwrap();
-    let before = engine.vector(engine.partition(&key(1)));
-    engine.set_clock(clock_verdict(ClockState::Off, None));
+    let before = engine.advertised_vector(engine.partition(&key(1)));
+    engine.set_clock_verdict(clock_verdict(ClockState::Off, None));
     let rejected = run_command(&engine, 1, set_attribute("a", "b")).await;
     assert!(
         matches!(&rejected, Err(EngineError::NotReady { detail }) if detail.contains("clock")),
         "{rejected:?}"
     );
-    assert_eq!(engine.vector(engine.partition(&key(1))), before);
+    assert_eq!(engine.advertised_vector(engine.partition(&key(1))), before);
     for state in [ClockState::Disputed, ClockState::Agreed, ClockState::Unheard, ClockState::Alone] {
-        engine.set_clock(clock_verdict(state, None));
+        engine.set_clock_verdict(clock_verdict(state, None));
         run_command(&engine, 1, set_attribute("a", "b")).await.unwrap();
     }
 }
@@ -30,7 +30,7 @@ async fn first_request_after_clock_jump_detects_it() {
     // The test's wall and monotonic clocks are equal, so an expected difference above the allowed offset
     // looks like a jump.
     for (expected_ms, is_trusted) in [(0, true), (500, true), (-500, true), (501, false), (-501, false)] {
-        engine.set_clock(clock_verdict(ClockState::Agreed, Some(expected_ms)));
+        engine.set_clock_verdict(clock_verdict(ClockState::Agreed, Some(expected_ms)));
         assert_eq!(engine.trusted_wall_ms().is_ok(), is_trusted, "{expected_ms}");
     }
     let off = engine.trusted_wall_ms().unwrap_err();
@@ -46,14 +46,14 @@ async fn sweep_deletes_nothing_while_clock_is_unverified() {
     node.clock.0.fetch_add(24 * 3_600_000, Ordering::Relaxed);
     use ClockState::{Agreed, Alone, Disputed, Off, Unheard};
     for (state, should_exist) in [(Unheard, true), (Disputed, true), (Off, true), (Agreed, false)] {
-        engine.set_clock(clock_verdict(state, None));
-        engine.shared.sweep(engine.partition(&key(1)), u64::MAX).await.unwrap();
+        engine.set_clock_verdict(clock_verdict(state, None));
+        engine.shared.sweep_partition(engine.partition(&key(1)), u64::MAX).await.unwrap();
         assert_eq!(engine.read(key(1)).await.unwrap().is_some(), should_exist, "{state:?}");
     }
     run_command(&engine, 2, create_command()).await.unwrap();
     node.clock.0.fetch_add(24 * 3_600_000, Ordering::Relaxed);
-    engine.set_clock(clock_verdict(Alone, None));
-    engine.shared.sweep(engine.partition(&key(2)), u64::MAX).await.unwrap();
+    engine.set_clock_verdict(clock_verdict(Alone, None));
+    engine.shared.sweep_partition(engine.partition(&key(2)), u64::MAX).await.unwrap();
     assert!(engine.read(key(2)).await.unwrap().is_none());
 }
 
@@ -76,8 +76,8 @@ async fn applies_remote_entries_while_clock_is_out_of_sync() {
     let writer = other.open();
     run_command(&writer, 1, create_command()).await.unwrap();
     node.clock.0.fetch_add(24 * 3_600_000, Ordering::Relaxed);
-    engine.set_clock(clock_verdict(ClockState::Off, None));
-    engine.apply(all_log_entries(&writer).await).await.unwrap();
+    engine.set_clock_verdict(clock_verdict(ClockState::Off, None));
+    engine.apply_remote_entries(all_log_entries(&writer).await).await.unwrap();
     assert!(engine.read(key(1)).await.unwrap().is_some());
 }
 
@@ -92,19 +92,19 @@ async fn startup_ignores_future_timestamps_once_truncated_from_log() {
     run_command(&engine, 1, create_command()).await.unwrap();
     node.clock.0.fetch_sub(AHEAD_MS, Ordering::Relaxed);
     run_command(&engine, 2, create_command()).await.unwrap();
-    engine.set_clock(clock_verdict(ClockState::Agreed, None));
+    engine.set_clock_verdict(clock_verdict(ClockState::Agreed, None));
     run_command(&engine, 3, create_command()).await.unwrap();
     engine.shutdown().await;
     let engine = node.crash_and_reopen(engine);
-    assert_eq!(engine.earlier_wall_ms(), START_MS + AHEAD_MS, "the log holds such a write");
-    engine.set_clock(clock_verdict(ClockState::Agreed, None));
+    assert_eq!(engine.previous_run_wall_ms(), START_MS + AHEAD_MS, "the log holds such a write");
+    engine.set_clock_verdict(clock_verdict(ClockState::Agreed, None));
     for number in 0..400 {
         run_command(&engine, 2, set_attribute("a", &number.to_string())).await.unwrap();
     }
-    engine.shared.checkpoint().await.unwrap();
+    engine.shared.run_checkpoint().await.unwrap();
     engine.shutdown().await;
     drop(engine);
-    assert_eq!(node.open().earlier_wall_ms(), START_MS);
+    assert_eq!(node.open().previous_run_wall_ms(), START_MS);
 }
 
 #[tokio::test(start_paused = true)]
@@ -119,10 +119,10 @@ async fn future_timestamps_do_not_delay_writes_after_clock_correction() {
     run_command(&engine, 2, create_command()).await.unwrap();
     node.clock.0.fetch_sub(AHEAD_MS, Ordering::Relaxed);
     run_command(&engine, 3, create_command()).await.unwrap();
-    engine.set_clock(clock_verdict(ClockState::Agreed, None));
+    engine.set_clock_verdict(clock_verdict(ClockState::Agreed, None));
     run_command(&engine, 4, create_command()).await.unwrap();
-    assert_eq!(engine.last_stamp() >> 16, START_MS);
-    let applied = peer.apply(all_log_entries(&engine).await).await.unwrap();
+    assert_eq!(engine.highest_timestamp() >> 16, START_MS);
+    let applied = peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
     let arrived: Vec<Key> = applied.new.iter().map(|entry| entry.key).collect();
     assert_eq!(
         (arrived, applied.held),

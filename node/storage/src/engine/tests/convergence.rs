@@ -35,7 +35,7 @@ proptest! {
                 let engine = &engines[usize::from(first)];
                 let _ = run_command(engine, number, command).await;
                 if at == checkpoint_at {
-                    engine.shared.checkpoint().await.unwrap();
+                    engine.shared.run_checkpoint().await.unwrap();
                 }
                 for partition in [Partition(0), Partition(1)] {
                     assert_eq!(recompute_digest(engine, partition).await, engine.digest(partition));
@@ -47,11 +47,11 @@ proptest! {
                 entries.rotate_left(turn);
                 entries.reverse();
                 let twice = [entries.clone(), entries].concat();
-                engine.apply(twice).await.unwrap();
+                engine.apply_remote_entries(twice).await.unwrap();
             }
             for partition in [Partition(0), Partition(1)] {
                 assert_eq!(engines[0].digest(partition), engines[1].digest(partition));
-                assert_eq!(engines[0].vector(partition), engines[1].vector(partition));
+                assert_eq!(engines[0].advertised_vector(partition), engines[1].advertised_vector(partition));
                 assert_eq!(recompute_digest(&engines[0], partition).await, engines[0].digest(partition));
             }
         });

@@ -88,12 +88,12 @@ async fn delta_is_deleted_with_its_record() {
     with_delta(2).await;
     advance_clock(&node, 3_600_000 + 120_000);
     trust_clock(&engine);
-    engine.shared.sweep(Partition(0), engine.shared.env.clock.wall_ms()).await.unwrap();
+    engine.shared.sweep_partition(Partition(0), engine.shared.env.clock.wall_ms()).await.unwrap();
     checkpoint_and_evict(&engine).await;
     assert_eq!(stored_sizes(&engine, 2), [None, None]);
 
     with_delta(3).await;
-    engine.release(vec![Partition(0)]);
+    engine.release_partitions(vec![Partition(0)]);
     while !engine.shared.partitions_pending_cleanup().is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -109,7 +109,7 @@ async fn record_with_corrupt_delta_is_restored_from_peer() {
     run_command(&engine, 1, set_attribute("a", "b")).await.unwrap();
     checkpoint_and_evict(&engine).await;
     let peer = two.open();
-    peer.apply(all_log_entries(&engine).await).await.unwrap();
+    peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
     engine.shutdown().await;
     drop(engine);
     assert!(one.disk.flip_bit(Tree::Deltas, &record_store_key(1), 5));

@@ -30,7 +30,7 @@ async fn checkpoint_and_log_together_restore_everything() {
     for number in 0..40 {
         engine.execute(key(number), create_command(), &ExecuteOptions::default()).await.unwrap();
         if number == 20 {
-            engine.shared.checkpoint().await.unwrap();
+            engine.shared.run_checkpoint().await.unwrap();
         }
         engine.execute(key(number / 2), set_attribute("a", "b"), &synced_options()).await.unwrap();
     }
@@ -50,7 +50,7 @@ async fn failed_sync_is_not_acknowledged_and_stops_writes() {
     let unsynced = engine.execute(key(1), set_attribute("a", "b"), &synced_options()).await;
     assert!(matches!(unsynced, Err(EngineError::Unsynced { .. })), "{unsynced:?}");
     assert_eq!(read_attribute(&engine, 1, "a").await.unwrap(), "b", "others may have it already");
-    assert!(matches!(engine.health(), Err(EngineError::NotReady { .. })));
+    assert!(matches!(engine.check_writable(), Err(EngineError::NotReady { .. })));
     assert!(matches!(
         run_command(&engine, 1, set_attribute("c", "d")).await,
         Err(EngineError::NotReady { .. })
@@ -67,7 +67,7 @@ async fn truncates_log_beyond_its_size_limit() {
     for number in 0..400 {
         run_command(&engine, 1, set_attribute("a", &number.to_string())).await.unwrap();
     }
-    engine.shared.checkpoint().await.unwrap();
+    engine.shared.run_checkpoint().await.unwrap();
     let origin = engine.origin();
     assert!(engine.read_origin_entries(Partition(0), origin, 0, 1_000).await.is_err());
     assert_eq!(engine.read_origin_entries(Partition(0), origin, 400, 1_000).await.unwrap().len(), 1);
@@ -98,7 +98,7 @@ async fn corrupt_record_is_quarantined_and_fetched() {
     let one = TestNode::new(1);
     let two = TestNode::new(2);
     let engine = open_with_corrupt_record(&one, 2).await;
-    let mut partial_feed = engine.subscribe_partial_keys();
+    let mut partial_feed = engine.subscribe_partial_record_keys();
     assert!(matches!(engine.read(key(2)).await, Err(EngineError::Refused(StepError::Partial))));
     assert_eq!(partial_feed.next().await, [key(2)]);
     assert_eq!((engine.stats().corrupt_records, engine.digest(Partition(0)).records), (1, 3));
@@ -118,20 +118,20 @@ async fn corrupt_record_is_quarantined_and_fetched() {
     assert_eq!(engine.digest(Partition(0)), recompute_digest(&engine, Partition(0)).await);
 
     let peer = two.open();
-    peer.apply(all_log_entries(&engine).await).await.unwrap();
+    peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
     engine.shutdown().await;
     let engine = one.crash_and_reopen(engine);
-    assert_eq!(engine.list_partial_keys(Partition(0), 9), [key(2)], "a restart does not forget it");
+    assert_eq!(engine.list_partial_record_keys(Partition(0), 9), [key(2)], "a restart does not forget it");
     let full = peer.read(key(2)).await.unwrap().unwrap();
     let states = vec![(key(2), full.state)];
     let too_old = record_coverage(VersionVector::new());
     for covered in [unknown_coverage(), too_old] {
         engine.merge_states(Partition(0), states.clone(), covered).await.unwrap();
-        assert_eq!(engine.list_partial_keys(Partition(0), 9), [key(2)], "it may lack what was lost");
+        assert_eq!(engine.list_partial_record_keys(Partition(0), 9), [key(2)], "it may lack what was lost");
     }
     engine.merge_states(Partition(0), states, record_coverage(full.vector)).await.unwrap();
     run_command(&engine, 2, set_attribute("a", "b")).await.unwrap();
-    assert!(engine.list_partial_keys(Partition(0), 9).is_empty());
+    assert!(engine.list_partial_record_keys(Partition(0), 9).is_empty());
     engine.shared.rebuild_digests().await;
     assert_eq!(engine.digest(Partition(0)), recompute_digest(&engine, Partition(0)).await);
 }
@@ -141,21 +141,24 @@ async fn abandons_repair_once_up_to_date_peer_has_deleted_record() {
     let one = TestNode::new(1);
     let engine = open_with_corrupt_record(&one, 2).await;
     assert!(
-        !engine.abandon_repair(key(2), &VersionVector::new()).await.unwrap(),
+        !engine.abandon_repair_if_deleted(key(2), &VersionVector::new()).await.unwrap(),
         "nobody knew that it is lost"
     );
     assert!(matches!(engine.read(key(2)).await, Err(EngineError::Refused(StepError::Partial))));
-    let lost = engine.highest_received(Partition(0));
+    let lost = engine.highest_received_seqs(Partition(0));
     let mut older = lost.clone();
     older.dots.values_mut().for_each(|seq| *seq -= 1);
-    assert!(!engine.abandon_repair(key(2), &older).await.unwrap(), "that peer may never have had it");
-    assert!(!engine.abandon_repair(key(1), &lost).await.unwrap(), "it is here");
-    assert_eq!(engine.list_partial_keys(Partition(0), 9), [key(2)]);
+    assert!(
+        !engine.abandon_repair_if_deleted(key(2), &older).await.unwrap(),
+        "that peer may never have had it"
+    );
+    assert!(!engine.abandon_repair_if_deleted(key(1), &lost).await.unwrap(), "it is here");
+    assert_eq!(engine.list_partial_record_keys(Partition(0), 9), [key(2)]);
 
     engine.shutdown().await;
     let engine = one.crash_and_reopen(engine);
-    assert!(engine.abandon_repair(key(2), &lost).await.unwrap(), "after a restart too");
-    assert!(engine.list_partial_keys(Partition(0), 9).is_empty());
+    assert!(engine.abandon_repair_if_deleted(key(2), &lost).await.unwrap(), "after a restart too");
+    assert!(engine.list_partial_record_keys(Partition(0), 9).is_empty());
     assert!(engine.read(key(2)).await.unwrap().is_none());
     engine.shared.rebuild_digests().await;
     assert_eq!(engine.digest(Partition(0)), recompute_digest(&engine, Partition(0)).await);
@@ -167,13 +170,13 @@ async fn does_not_abandon_repair_after_new_fragment_arrives() {
     let two = TestNode::new(2);
     let engine = open_with_corrupt_record(&one, 2).await;
     let peer = two.open();
-    peer.apply(all_log_entries(&engine).await).await.unwrap();
+    peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
     assert!(engine.read(key(2)).await.is_err());
-    let lost = engine.highest_received(Partition(0));
+    let lost = engine.highest_received_seqs(Partition(0));
     run_command(&peer, 2, set_attribute("a", "b")).await.unwrap();
-    engine.apply(all_log_entries(&peer).await).await.unwrap();
-    assert!(!engine.abandon_repair(key(2), &lost).await.unwrap());
-    assert_eq!(engine.list_partial_keys(Partition(0), 9), [key(2)]);
+    engine.apply_remote_entries(all_log_entries(&peer).await).await.unwrap();
+    assert!(!engine.abandon_repair_if_deleted(key(2), &lost).await.unwrap());
+    assert_eq!(engine.list_partial_record_keys(Partition(0), 9), [key(2)]);
 }
 
 #[tokio::test]
@@ -183,7 +186,7 @@ async fn corrupt_record_awaits_repair_until_retention_ends() {
     let two = TestNode::new(2);
     let engine = open_with_corrupt_record(&one, 2).await;
     let peer = two.open();
-    peer.apply(all_log_entries(&engine).await).await.unwrap();
+    peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
     assert!(matches!(engine.read(key(2)).await, Err(EngineError::Refused(StepError::Partial))));
     let full = peer.read(key(2)).await.unwrap().unwrap();
     let fetch = || {
@@ -193,15 +196,20 @@ async fn corrupt_record_awaits_repair_until_retention_ends() {
     advance_clock(&one, LIFETIME_PLUS_MARGIN_MS);
     trust_clock(&engine);
     fetch().await.unwrap();
-    assert_eq!(engine.list_partial_keys(Partition(0), 9), [key(2)], "by some clock it may still be served");
+    assert_eq!(
+        engine.list_partial_record_keys(Partition(0), 9),
+        [key(2)],
+        "by some clock it may still be served"
+    );
     advance_clock(&one, 1);
     fetch().await.unwrap();
-    assert!(engine.list_partial_keys(Partition(0), 9).is_empty());
+    assert!(engine.list_partial_record_keys(Partition(0), 9).is_empty());
     assert!(engine.read(key(2)).await.unwrap().is_none());
     engine.persist().await.unwrap();
     let engine = one.crash_and_reopen(engine);
     assert!(
-        engine.list_partial_keys(Partition(0), 9).is_empty() && engine.read(key(2)).await.unwrap().is_none()
+        engine.list_partial_record_keys(Partition(0), 9).is_empty()
+            && engine.read(key(2)).await.unwrap().is_none()
     );
     run_command(&engine, 2, create_command()).await.unwrap();
     engine.shared.rebuild_digests().await;
@@ -214,13 +222,13 @@ async fn accepts_peer_entry_for_locally_corrupt_record() {
     let two = TestNode::new(2);
     let peer = two.open();
     let engine = open_with_corrupt_record(&one, 2).await;
-    peer.apply(all_log_entries(&engine).await).await.unwrap();
+    peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
     run_command(&peer, 2, set_attribute("a", "b")).await.unwrap();
     let entries = peer.read_origin_entries(Partition(0), peer.origin(), 0, 9_000).await.unwrap();
-    let applied = engine.apply(entries).await.unwrap();
+    let applied = engine.apply_remote_entries(entries).await.unwrap();
     assert_eq!((applied.refused.len(), applied.new.len()), (0, 1));
     assert_eq!(engine.stats().corrupt_records, 1);
-    assert_eq!(engine.list_partial_keys(Partition(0), 9), [key(2)], "only the fragment is held");
+    assert_eq!(engine.list_partial_record_keys(Partition(0), 9), [key(2)], "only the fragment is held");
     let full = peer.read(key(2)).await.unwrap().unwrap();
     let covered = record_coverage(full.vector);
     engine.merge_states(Partition(0), vec![(key(2), full.state)], covered).await.unwrap();
@@ -244,11 +252,11 @@ async fn torn_write_crash_preserves_a_prefix_of_writes() {
                 acknowledged = round;
             }
             if round % 4 == 0 {
-                let block = engine.shared.log.newest_block().unwrap();
+                let block = engine.shared.log.newest_block_number().unwrap();
                 engine.shared.log.wait_until_written(block).await.unwrap();
             }
             if round % 10 == seed % 10 {
-                engine.shared.checkpoint().await.unwrap();
+                engine.shared.run_checkpoint().await.unwrap();
             }
         }
         drop(engine);
@@ -265,7 +273,7 @@ async fn torn_write_crash_preserves_a_prefix_of_writes() {
         for partition in [Partition(0), Partition(1)] {
             assert_eq!(recompute_digest(&engine, partition).await, engine.digest(partition), "seed {seed}");
         }
-        let received_count: u64 = engine.vector(Partition(0)).dots.values().sum();
+        let received_count: u64 = engine.advertised_vector(Partition(0)).dots.values().sum();
         assert_eq!(all_log_entries(&engine).await.len() as u64, received_count, "seed {seed}");
         run_command(&engine, 1, set_attribute("round", "after")).await.unwrap();
     }
@@ -276,15 +284,15 @@ async fn timestamps_stay_monotonic_across_restart() {
     let node = TestNode::new(1);
     let mut engine = node.open();
     engine.execute(key(1), create_command(), &synced_options()).await.unwrap();
-    let mut last = engine.shared.hlc.lock().last();
+    let mut last = engine.shared.hybrid_clock.lock().last();
     for back_ms in [1, 1_000, 6 * 3_600_000] {
         // The crash loses this write locally, but peers may already have its timestamp.
         run_command(&engine, 1, set_attribute("a", "b")).await.unwrap();
-        last = last.max(engine.shared.hlc.lock().last());
+        last = last.max(engine.shared.hybrid_clock.lock().last());
         node.clock.0.fetch_sub(back_ms, Ordering::Relaxed);
         engine = node.crash_and_reopen(engine);
         engine.execute(key(1), set_attribute("a", "c"), &synced_options()).await.unwrap();
-        let stamp = engine.shared.hlc.lock().last();
+        let stamp = engine.shared.hybrid_clock.lock().last();
         assert!(stamp > last, "{back_ms} ms back: {stamp} after {last}");
         last = stamp;
         assert_eq!(read_attribute(&engine, 1, "a").await.unwrap(), "c");
@@ -296,14 +304,14 @@ async fn full_disk_fails_acknowledgment_and_stops_writes() {
     let node = TestNode::new(1);
     let engine = node.open();
     engine.execute(key(1), create_command(), &synced_options()).await.unwrap();
-    node.disk.set_bytes_max(Some(0));
+    node.disk.set_capacity_bytes(Some(0));
     let unsynced = engine.execute(key(1), set_attribute("lost", "x"), &synced_options()).await;
     assert!(matches!(unsynced, Err(EngineError::Unsynced { .. })), "{unsynced:?}");
-    assert!(engine.health().is_err());
+    assert!(engine.check_writable().is_err());
     assert!(run_command(&engine, 2, create_command()).await.is_err());
-    assert!(engine.wait_until_synced().await.is_err());
-    node.disk.set_bytes_max(None);
-    assert!(engine.health().is_err(), "what failed once is not trusted again");
+    assert!(engine.wait_until_log_synced().await.is_err());
+    node.disk.set_capacity_bytes(None);
+    assert!(engine.check_writable().is_err(), "what failed once is not trusted again");
     let engine = node.crash_and_reopen(engine);
     assert_eq!(read_attribute(&engine, 1, "lost").await, None);
     engine.execute(key(1), set_attribute("kept", "x"), &synced_options()).await.unwrap();
@@ -345,9 +353,9 @@ async fn disk_failure_stops_writes_even_if_request_was_canceled() {
             }
         };
         assert!(futures::poll!(Box::pin(request)).is_pending(), "{target} is on the disk");
-        assert!(engine.health().is_ok(), "nobody has met the failure yet");
+        assert!(engine.check_writable().is_ok(), "nobody has met the failure yet");
         spawn.run_queued();
-        assert!(engine.health().is_err(), "{target}");
+        assert!(engine.check_writable().is_err(), "{target}");
         node.disk.set_failing(false);
     }
 }
@@ -358,7 +366,7 @@ async fn failed_checkpoint_stops_writes() {
     let engine = node.open();
     engine.execute(key(1), create_command(), &synced_options()).await.unwrap();
     node.disk.set_failing(true);
-    assert!(engine.shared.checkpoint().await.is_err());
+    assert!(engine.shared.run_checkpoint().await.is_err());
     assert!(matches!(
         run_command(&engine, 1, set_attribute("a", "b")).await,
         Err(EngineError::NotReady { .. })
@@ -381,7 +389,7 @@ async fn encrypted_store_with_corrupt_values_opens_and_serves_reads() {
     drop(engine);
     let store_key = RecordKey { partition: Partition(0), key: key(3) }.encode();
     assert!(node.disk.flip_bit(Tree::Records, &store_key, 200));
-    let last = node.disk.open().last_before(Tree::Log, &BlockKey::end()).unwrap().unwrap().0;
+    let last = node.disk.open().last_before(Tree::Log, &BlockKey::upper_bound()).unwrap().unwrap().0;
     assert!(node.disk.flip_bit(Tree::Log, &last, 200));
     let engine = node.open_encrypted();
     let keys: Vec<Key> =
@@ -400,7 +408,7 @@ async fn open_with_merged_revocation(node: &TestNode) -> (Arc<Engine>, Bytes) {
     let engine = node.open();
     let peer = TestNode::new(2).open();
     engine.execute(key(1), create_command(), &synced_options()).await.unwrap();
-    peer.apply(all_log_entries(&engine).await).await.unwrap();
+    peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
     run_command(&peer, 1, revoke_command()).await.unwrap();
     let state = peer.read(key(1)).await.unwrap().unwrap().state;
     let partition = engine.partition(&key(1));
@@ -417,7 +425,10 @@ async fn command_waiting_for_checkpoint_can_be_canceled() {
         assert!(futures::poll!(dropped.as_mut()).is_pending(), "it waits for a checkpoint");
     }
     assert_eq!(run_command(&engine, 1, revoke_command()).await.unwrap().dot, None);
-    assert!(!engine.shared.partition_cells[0].state.lock().is_unlogged(&key(1)), "it is on the disk");
+    assert!(
+        !engine.shared.partition_cells[0].state.lock().record_has_unlogged_writes(&key(1)),
+        "it is on the disk"
+    );
 }
 
 #[tokio::test]
@@ -501,13 +512,13 @@ async fn oversized_log_drops_checkpointed_blocks_without_new_checkpoint() {
     for _ in 0..150 {
         change().await;
     }
-    shared.checkpoint().await.unwrap();
+    shared.run_checkpoint().await.unwrap();
     let mut pacing = shared.new_checkpoint_pacing();
-    while !shared.log.is_too_large() {
+    while !shared.log.exceeds_disk_limit() {
         change().await;
     }
     shared.truncate_log_if_too_large().await.unwrap();
-    assert!(!shared.log.is_too_large() && !shared.should_checkpoint(&mut pacing));
+    assert!(!shared.log.exceeds_disk_limit() && !shared.should_checkpoint(&mut pacing));
     let engine = node.crash_and_reopen(engine);
     assert_eq!(read_attribute(&engine, 1, "small").await.unwrap(), "y");
 }
@@ -544,7 +555,11 @@ async fn large_checkpoint_writes_every_partition_group() {
     }
     engine.persist().await.unwrap();
     assert!(
-        engine.shared.partition_cells.iter().all(|cell| cell.state.lock().oldest_needed_block().is_none())
+        engine.shared.partition_cells.iter().all(|cell| cell
+            .state
+            .lock()
+            .oldest_block_needed_for_recovery()
+            .is_none())
     );
     let before = [Partition(0), Partition(1)].map(|partition| (partition, engine.digest(partition)));
     let engine = node.crash_and_reopen(engine);

@@ -36,11 +36,11 @@ async fn sweep_reports_only_idle_sessions_that_have_not_lapsed() {
     let (_, engine) = open_with_idle_session().await;
     run_command(&engine, 3, create_command()).await.unwrap();
     let partition = engine.partition(&key(1));
-    let mut idle = engine.subscribe_idle_keys();
-    engine.shared.sweep(partition, u64::MAX).await.unwrap();
+    let mut idle = engine.subscribe_idle_session_keys();
+    engine.shared.sweep_partition(partition, u64::MAX).await.unwrap();
     assert_eq!(idle.next().await, [key(1)]);
-    assert!(engine.lapse_if_idle(key(1), &[]).await.unwrap());
-    engine.shared.sweep(partition, u64::MAX).await.unwrap();
+    assert!(engine.expire_session_if_idle(key(1), &[]).await.unwrap());
+    engine.shared.sweep_partition(partition, u64::MAX).await.unwrap();
     let again = tokio::time::timeout(Duration::from_secs(1), idle.next()).await;
     assert!(again.is_err(), "it has lapsed: {again:?}");
 }
@@ -70,7 +70,7 @@ async fn namespace_usage_counts_sessions_until_they_end() {
     trust_clock(&engine);
     let sweep = async || {
         for partition in engine.config().partitions() {
-            engine.shared.sweep(partition, u64::MAX).await.unwrap();
+            engine.shared.sweep_partition(partition, u64::MAX).await.unwrap();
         }
         engine.namespace_usage(&namespace).sessions
     };
@@ -83,12 +83,12 @@ async fn namespace_usage_counts_sessions_until_they_end() {
 async fn lapse_drops_content_and_keeps_record_until_absolute_deadline() {
     let (node, engine) = open_with_idle_session().await;
     let before = read_state(&engine, 1).await;
-    assert!(engine.lapse_if_idle(key(1), &[read_metadata(&engine, 1).await]).await.unwrap());
+    assert!(engine.expire_session_if_idle(key(1), &[read_metadata(&engine, 1).await]).await.unwrap());
     let after = read_state(&engine, 1).await;
     assert!(before.len() > 500 && after.len() < 100, "{} of {} bytes are left", after.len(), before.len());
     assert_eq!(liveness(&after, START_MS), Liveness::Expired, "by whatever clock");
     assert_eq!(engine.final_state(&key(1)), Some(before.clone()));
-    assert!(!engine.lapse_if_idle(key(1), &[]).await.unwrap(), "once is enough");
+    assert!(!engine.expire_session_if_idle(key(1), &[]).await.unwrap(), "once is enough");
     assert!(matches!(
         run_command(&engine, 1, Command::Touch).await,
         Err(EngineError::Refused(StepError::Expired))
@@ -102,7 +102,7 @@ async fn lapse_drops_content_and_keeps_record_until_absolute_deadline() {
     trust_clock(&engine);
     assert_eq!(read_state(&engine, 1).await, after, "it is on the disk");
     advance_clock(&node, IDLE_TIMEOUT_MS + REMOVAL_MARGIN_MS + 1);
-    engine.shared.sweep(engine.partition(&key(1)), u64::MAX).await.unwrap();
+    engine.shared.sweep_partition(engine.partition(&key(1)), u64::MAX).await.unwrap();
     assert!(engine.read(key(1)).await.unwrap().is_none());
 }
 
@@ -111,17 +111,17 @@ async fn touch_on_another_replica_prevents_lapse() {
     let (node, engine) = open_with_idle_session().await;
     let other = TestNode::new(2);
     let peer = other.open();
-    peer.apply(all_log_entries(&engine).await).await.unwrap();
+    peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
     advance_clock(&other, IDLE_TIMEOUT_MS - 1);
     run_command(&peer, 1, Command::Touch).await.unwrap();
     let used = read_metadata(&peer, 1).await;
-    assert!(!engine.lapse_if_idle(key(1), std::slice::from_ref(&used)).await.unwrap());
+    assert!(!engine.expire_session_if_idle(key(1), std::slice::from_ref(&used)).await.unwrap());
     assert_eq!(read_attribute(&engine, 1, "a").await.map(|value| value.len()), Some(500));
     advance_clock(&node, IDLE_TIMEOUT_MS);
-    assert!(engine.lapse_if_idle(key(1), &[used]).await.unwrap(), "that use is long ago, too");
+    assert!(engine.expire_session_if_idle(key(1), &[used]).await.unwrap(), "that use is long ago, too");
     advance_clock(&other, IDLE_TIMEOUT_MS + REMOVAL_MARGIN_MS);
-    peer.apply(all_log_entries(&engine).await).await.unwrap();
-    engine.apply(all_log_entries(&peer).await).await.unwrap();
+    peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
+    engine.apply_remote_entries(all_log_entries(&peer).await).await.unwrap();
     assert_eq!(read_state(&engine, 1).await, read_state(&peer, 1).await);
     let expires_at_ms =
         SessionView::open(&read_state(&peer, 1).await, &DecodeLimits::default()).unwrap().expires_at_ms();
@@ -148,15 +148,15 @@ async fn session_lapses_by_its_latest_idle_timeout() {
         let before = SessionView::open(&read_state(&engine, 1).await, &DecodeLimits::default())
             .unwrap()
             .expires_at_ms();
-        let mut idle = engine.subscribe_idle_keys();
+        let mut idle = engine.subscribe_idle_session_keys();
         advance_clock(&node, timeout_ms + REMOVAL_MARGIN_MS);
-        engine.shared.sweep(engine.partition(&key(1)), u64::MAX).await.unwrap();
+        engine.shared.sweep_partition(engine.partition(&key(1)), u64::MAX).await.unwrap();
         assert!(tokio::time::timeout(Duration::from_secs(1), idle.next()).await.is_err(), "{timeout_ms}");
-        assert!(!engine.lapse_if_idle(key(1), &[]).await.unwrap(), "{timeout_ms}");
+        assert!(!engine.expire_session_if_idle(key(1), &[]).await.unwrap(), "{timeout_ms}");
         advance_clock(&node, 1);
-        engine.shared.sweep(engine.partition(&key(1)), u64::MAX).await.unwrap();
+        engine.shared.sweep_partition(engine.partition(&key(1)), u64::MAX).await.unwrap();
         assert_eq!(idle.next().await, [key(1)]);
-        assert!(engine.lapse_if_idle(key(1), &[read_metadata(&engine, 1).await]).await.unwrap());
+        assert!(engine.expire_session_if_idle(key(1), &[read_metadata(&engine, 1).await]).await.unwrap());
         let lapsed = read_state(&engine, 1).await;
         let after = SessionView::open(&lapsed, &DecodeLimits::default()).unwrap().expires_at_ms();
         assert_eq!((liveness(&lapsed, START_MS), after), (Liveness::Expired, before), "{timeout_ms}");
@@ -174,22 +174,22 @@ async fn no_lapse_while_any_replica_would_accept_a_touch() {
     for number in [1, 2] {
         run_command(&engine, number, create_for_a_day()).await.unwrap();
     }
-    peer.apply(all_log_entries(&engine).await).await.unwrap();
+    peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
 
     // The peer has not received the shorter timeout, so it would still accept a touch.
     run_command(&engine, 1, set_idle_timeout(2_000)).await.unwrap();
     advance_clock(&node, 2_000 + REMOVAL_MARGIN_MS + 1);
     advance_clock(&other, 2_000 + REMOVAL_MARGIN_MS + 1);
-    assert!(!engine.lapse_if_idle(key(1), &[read_metadata(&peer, 1).await]).await.unwrap());
-    peer.apply(all_log_entries(&engine).await).await.unwrap();
-    assert!(engine.lapse_if_idle(key(1), &[read_metadata(&peer, 1).await]).await.unwrap());
+    assert!(!engine.expire_session_if_idle(key(1), &[read_metadata(&peer, 1).await]).await.unwrap());
+    peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
+    assert!(engine.expire_session_if_idle(key(1), &[read_metadata(&peer, 1).await]).await.unwrap());
 
     // This node has not received the longer timeout of session 2.
     run_command(&peer, 2, set_idle_timeout(3 * IDLE_TIMEOUT_MS)).await.unwrap();
     advance_clock(&node, IDLE_TIMEOUT_MS + REMOVAL_MARGIN_MS + 1);
     advance_clock(&other, IDLE_TIMEOUT_MS + REMOVAL_MARGIN_MS + 1);
     let longer = read_metadata(&peer, 2).await;
-    assert!(!engine.lapse_if_idle(key(2), std::slice::from_ref(&longer)).await.unwrap());
+    assert!(!engine.expire_session_if_idle(key(2), std::slice::from_ref(&longer)).await.unwrap());
     // The metadata is marked as incomplete, so that a node which knows only the original timeout does not end
     // the session.
     assert!(!Session::decode(&longer, &DecodeLimits::default()).unwrap().complete);
@@ -201,19 +201,22 @@ async fn no_lapse_with_partial_metadata_or_unverified_clock() {
     let whole = read_metadata(&engine, 1).await;
     let mut part = Session::decode(&whole, &DecodeLimits::default()).unwrap();
     part.complete = false;
-    assert!(!engine.lapse_if_idle(key(1), &[part.encode()]).await.unwrap(), "a part may lack a use");
-    let malformed = engine.lapse_if_idle(key(1), &[Bytes::from_static(b"?")]).await;
+    assert!(!engine.expire_session_if_idle(key(1), &[part.encode()]).await.unwrap(), "a part may lack a use");
+    let malformed = engine.expire_session_if_idle(key(1), &[Bytes::from_static(b"?")]).await;
     assert!(
         matches!(malformed, Err(EngineError::Refused(StepError::InvalidArgument { .. }))),
         "{malformed:?}"
     );
-    engine.set_clock(ClockVerdict { state: ClockState::Unheard, ..ClockVerdict::default() });
+    engine.set_clock_verdict(ClockVerdict { state: ClockState::Unheard, ..ClockVerdict::default() });
     assert!(
-        !engine.lapse_if_idle(key(1), std::slice::from_ref(&whole)).await.unwrap(),
+        !engine.expire_session_if_idle(key(1), std::slice::from_ref(&whole)).await.unwrap(),
         "nobody has confirmed the clock"
     );
     trust_clock(&engine);
     node.clock.0.fetch_sub(1, Ordering::Relaxed);
-    assert!(!engine.lapse_if_idle(key(1), &[whole]).await.unwrap(), "a node may still take it for live");
-    assert!(!engine.lapse_if_idle(key(9), &[]).await.unwrap());
+    assert!(
+        !engine.expire_session_if_idle(key(1), &[whole]).await.unwrap(),
+        "a node may still take it for live"
+    );
+    assert!(!engine.expire_session_if_idle(key(9), &[]).await.unwrap());
 }

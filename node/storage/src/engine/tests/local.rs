@@ -59,13 +59,13 @@ async fn write_exceeding_limit_changes_nothing() {
     run_command(&engine, 1, create_command()).await.unwrap();
     run_command(&engine, 1, set_attribute("a", "b")).await.unwrap();
     let digest = engine.digest(Partition(0));
-    let vector = engine.vector(Partition(0));
+    let vector = engine.advertised_vector(Partition(0));
     let rejected = run_command(&engine, 1, set_attribute("c", "d")).await;
     assert!(
         matches!(rejected, Err(EngineError::Refused(StepError::LimitExceeded { limit: 1, actual: 2, .. }))),
         "{rejected:?}"
     );
-    assert_eq!((engine.digest(Partition(0)), engine.vector(Partition(0))), (digest, vector));
+    assert_eq!((engine.digest(Partition(0)), engine.advertised_vector(Partition(0))), (digest, vector));
 }
 
 #[tokio::test]
@@ -85,9 +85,9 @@ async fn dry_run_matches_execute_and_changes_nothing() {
         (3, set_attribute("a", "b")),
         (3, create_command()),
     ] {
-        let before = (engine.digest(Partition(0)), engine.vector(Partition(0)));
-        let checked = engine.dry_run(key(number), &command, &synced_options()).await;
-        assert_eq!((engine.digest(Partition(0)), engine.vector(Partition(0))), before);
+        let before = (engine.digest(Partition(0)), engine.advertised_vector(Partition(0)));
+        let checked = engine.dry_run_command(key(number), &command, &synced_options()).await;
+        assert_eq!((engine.digest(Partition(0)), engine.advertised_vector(Partition(0))), before);
         let error_text = |error: EngineError| error.to_string();
         let executed = run_command(&engine, number, command).await.map(drop);
         assert_eq!(checked.map_err(error_text), executed.map_err(error_text));
@@ -103,7 +103,7 @@ async fn evicted_records_remain_readable() {
         run_command(&engine, number, create_command()).await.unwrap();
         run_command(&engine, number, set_attribute("a", &number.to_string())).await.unwrap();
     }
-    engine.shared.checkpoint().await.unwrap();
+    engine.shared.run_checkpoint().await.unwrap();
     engine.shared.evict_until_within_limit();
     assert!(engine.stats().cache_bytes <= 4_096, "{:?}", engine.stats());
     for number in 0..200 {
@@ -128,8 +128,11 @@ async fn page_size_is_bounded_for_cached_and_stored_records() {
         let mut after = None;
         let mut all = Vec::new();
         loop {
-            let (page, end) =
-                engine.shared.read_page(Partition(0), after, RECORDS_PER_PAGE, |_, _, _| {}).await.unwrap();
+            let (page, end) = engine
+                .shared
+                .read_record_page(Partition(0), after, RECORDS_PER_PAGE, |_, _, _| {})
+                .await
+                .unwrap();
             assert!(
                 page.len() <= 2 * RECORDS_PER_PAGE,
                 "every call of the partition waits for {} records",
@@ -152,7 +155,7 @@ async fn page_size_is_bounded_for_cached_and_stored_records() {
         run_command(&engine, number, create_command()).await.unwrap();
     }
     assert_eq!(walk().await, keys(0..100), "in memory");
-    engine.shared.checkpoint().await.unwrap();
+    engine.shared.run_checkpoint().await.unwrap();
     engine.shared.evict_until_within_limit();
     assert_eq!(walk().await, keys(0..100), "on the disk");
     for number in 100..200 {
@@ -165,14 +168,14 @@ async fn page_size_is_bounded_for_cached_and_stored_records() {
 async fn records_past_their_deadline_are_removed() {
     let node = TestNode::new(1);
     let engine = node.open();
-    engine.set_clock(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
+    engine.set_clock_verdict(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
     run_command(&engine, 1, create_command()).await.unwrap();
-    engine.shared.checkpoint().await.unwrap();
+    engine.shared.run_checkpoint().await.unwrap();
     node.clock.0.fetch_add(3_600_000 + 60_500, Ordering::Relaxed);
-    engine.shared.sweep(Partition(0), u64::MAX).await.unwrap();
+    engine.shared.sweep_partition(Partition(0), u64::MAX).await.unwrap();
     assert_eq!(engine.digest(Partition(0)).records, 1);
     node.clock.0.fetch_add(1, Ordering::Relaxed);
-    engine.shared.sweep(Partition(0), u64::MAX).await.unwrap();
+    engine.shared.sweep_partition(Partition(0), u64::MAX).await.unwrap();
     assert_eq!(engine.digest(Partition(0)), PartitionDigest::default());
     engine.shutdown().await;
     let engine = node.crash_and_reopen(engine);
@@ -183,18 +186,18 @@ async fn records_past_their_deadline_are_removed() {
 async fn tombstones_and_version_vectors_stay_bounded() {
     let node = TestNode::new(1);
     let engine = node.open();
-    engine.set_clock(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
+    engine.set_clock_verdict(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
     let mut peak_records = 0;
     for generation in 0..5 {
         for number in generation * 50..(generation + 1) * 50 {
             run_command(&engine, number, create_command()).await.unwrap();
             run_command(&engine, number, revoke_command()).await.unwrap();
         }
-        engine.shared.checkpoint().await.unwrap();
+        engine.shared.run_checkpoint().await.unwrap();
         peak_records = peak_records.max(engine.stats().records);
         node.clock.0.fetch_add(3_600_000 + 60_501, Ordering::Relaxed);
         for partition in engine.config().partitions() {
-            engine.shared.sweep(partition, u64::MAX).await.unwrap();
+            engine.shared.sweep_partition(partition, u64::MAX).await.unwrap();
         }
         assert_eq!(engine.stats().records, 0, "no peer was asked, and none is needed");
     }
@@ -202,7 +205,8 @@ async fn tombstones_and_version_vectors_stay_bounded() {
     engine.shutdown().await;
     let engine = node.crash_and_reopen(engine);
     assert_eq!(engine.stats().records, 0);
-    let vectors = engine.config().partitions().map(|partition| engine.vector(partition).dots.len());
+    let vectors =
+        engine.config().partitions().map(|partition| engine.advertised_vector(partition).dots.len());
     assert_eq!(vectors.max(), Some(1), "one entry for the one writer, however much it wrote");
 }
 
@@ -218,10 +222,10 @@ async fn lagging_commit_reader_skips_entries_and_counts_them() {
         run_command(&engine, number, create_command()).await.unwrap();
         seen += fast.next().await.len();
     }
-    assert_eq!((seen, fast.skipped_count()), (100, 0));
+    assert_eq!((seen, fast.skipped_entry_count()), (100, 0));
     let late = slow.next().await;
-    assert_eq!(late.len() as u64 + slow.skipped_count(), 100);
-    assert!(late.iter().map(|entry| entry.bytes()).sum::<usize>() <= 1_000);
+    assert_eq!(late.len() as u64 + slow.skipped_entry_count(), 100);
+    assert!(late.iter().map(|entry| entry.memory_bytes()).sum::<usize>() <= 1_000);
     assert!(late.last().is_some_and(|entry| entry.key == key(99)), "the newest are kept");
     run_command(&engine, 100, create_command()).await.unwrap();
     assert_eq!(slow.next().await.len(), 1);
@@ -285,7 +289,7 @@ async fn missing_keys_need_no_disk_read_after_sweep() {
     let node = TestNode::new(1);
     let engine = open_with_eight_uncached_records(&node).await;
     trust_clock(&engine);
-    engine.shared.sweep(engine.partition(&key(0)), u64::MAX).await.unwrap();
+    engine.shared.sweep_partition(engine.partition(&key(0)), u64::MAX).await.unwrap();
     let others = (0..8).map(|number| Key([0, 0, 0, 0, 0, number, 0, 0, 255, number, 3, 5, 7, 11, 13, 17]));
     for other in others {
         assert!(engine.read(other).await.unwrap().is_none());

@@ -44,7 +44,7 @@ async fn reader_gets_local_and_remote_entries_in_arrival_order() {
     let position = to.log_end();
     run_command(&from, 1, create_command()).await.unwrap();
     run_command(&to, 2, create_command()).await.unwrap();
-    to.apply(all_log_entries(&from).await).await.unwrap();
+    to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
     run_command(&to, 2, set_attribute("a", "b")).await.unwrap();
     let (entries, end) = to.entries_after_position(position, NO_LIMIT).unwrap();
     let writers: Vec<u16> = entries.iter().map(|entry| entry.origin.replica.0).collect();
@@ -53,7 +53,7 @@ async fn reader_gets_local_and_remote_entries_in_arrival_order() {
     let (rest, end) = to.entries_after_position(then, NO_LIMIT).unwrap();
     assert_eq!([first, rest].concat(), entries);
     assert_eq!(to.entries_after_position(end, NO_LIMIT).unwrap().0, []);
-    let grown = to.wait_for_log_change(end, to.unlogged_advance_count());
+    let grown = to.wait_for_log_change(end, to.out_of_band_vector_change_count());
     let (grown, written) = tokio::join!(
         tokio::time::timeout(Duration::from_secs(30), grown),
         run_command(&to, 2, set_attribute("c", "d"))
@@ -81,7 +81,7 @@ async fn reader_resumes_from_version_vector_after_restart() {
         .entries;
     assert!(first.len() < 40, "the log has several blocks");
     first.iter().for_each(|entry| assert!(progress.advance_to(entry.dot())));
-    engine.wait_until_synced().await.unwrap();
+    engine.wait_until_log_synced().await.unwrap();
     let engine = node.crash_and_reopen(engine);
     run_command(&engine, 1, set_attribute("a", "after")).await.unwrap();
     let (delivered, lost) = read_all_unread(&engine, Partition(0), &mut progress).await;
@@ -99,7 +99,7 @@ async fn reports_truncated_entries_as_lost_and_delivers_the_rest() {
     for number in 0..200 {
         run_command(&engine, 1, set_attribute("a", &number.to_string())).await.unwrap();
     }
-    engine.shared.checkpoint().await.unwrap();
+    engine.shared.run_checkpoint().await.unwrap();
     assert_eq!(engine.entries_after_position(position, NO_LIMIT), None);
     let mut progress = ReaderProgress::default();
     let (delivered, lost) = read_all_unread(&engine, Partition(0), &mut progress).await;
@@ -125,10 +125,10 @@ async fn out_of_order_entries_are_delivered_after_gap_is_filled() {
     let mut progress =
         ReaderProgress::starting_after(to.contiguous_vector(Partition(0)).0, RetiredOrigins::default());
     let missing_entry = entries.remove(1);
-    to.apply(entries).await.unwrap();
+    to.apply_remote_entries(entries).await.unwrap();
     let (delivered, _) = read_all_unread(&to, Partition(0), &mut progress).await;
     assert_eq!(delivered.len(), 1);
-    to.apply(vec![missing_entry]).await.unwrap();
+    to.apply_remote_entries(vec![missing_entry]).await.unwrap();
     let (delivered, _) = read_all_unread(&to, Partition(0), &mut progress).await;
     assert_eq!(delivered.iter().map(|dot| dot.seq).collect::<Vec<_>>(), [2, 3, 4]);
 }
@@ -143,15 +143,15 @@ async fn reader_skips_rejected_entry_and_later_gets_intact_copy() {
     run_command(&from, 1, set_attribute("a", "b")).await.unwrap();
     run_command(&from, 1, set_attribute("a", "c")).await.unwrap();
     let entries = all_log_entries(&from).await;
-    let jumps = to.unlogged_advance_count();
+    let jumps = to.out_of_band_vector_change_count();
     let poison = LogEntry { fragment: entries[1].fragment.slice(..3), ..entries[1].clone() };
-    to.apply(vec![entries[0].clone(), poison, entries[2].clone()]).await.unwrap();
-    assert!(to.unlogged_advance_count() > jumps);
+    to.apply_remote_entries(vec![entries[0].clone(), poison, entries[2].clone()]).await.unwrap();
+    assert!(to.out_of_band_vector_change_count() > jumps);
     let mut progress = ReaderProgress::default();
     let (delivered, lost) = read_all_unread(&to, Partition(0), &mut progress).await;
     assert_eq!((delivered.iter().map(|dot| dot.seq).collect::<Vec<_>>(), lost), (vec![1, 3], 0));
     let position = to.log_end();
-    to.apply(vec![entries[1].clone()]).await.unwrap();
+    to.apply_remote_entries(vec![entries[1].clone()]).await.unwrap();
     let intact = to.entries_after_position(position, NO_LIMIT).unwrap().0;
     assert_eq!(intact.len(), 1);
     assert_eq!(
@@ -170,12 +170,12 @@ async fn reader_reports_transferred_writes_as_lost_and_continues() {
     let full = from.read(key(1)).await.unwrap().unwrap();
     let mut progress =
         ReaderProgress::starting_after(to.contiguous_vector(Partition(0)).0, RetiredOrigins::default());
-    let jumps = to.unlogged_advance_count();
+    let jumps = to.out_of_band_vector_change_count();
     to.merge_states(Partition(0), vec![(key(1), full.state)], partition_coverage(full.vector)).await.unwrap();
-    assert!(to.unlogged_advance_count() > jumps);
+    assert!(to.out_of_band_vector_change_count() > jumps);
     assert_eq!(read_all_unread(&to, Partition(0), &mut progress).await, (vec![], 1));
     run_command(&from, 1, set_attribute("a", "b")).await.unwrap();
-    to.apply(all_log_entries(&from).await).await.unwrap();
+    to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
     let (delivered, lost) = read_all_unread(&to, Partition(0), &mut progress).await;
     assert_eq!((delivered.len(), lost), (1, 0));
 }
@@ -190,7 +190,7 @@ async fn caches_last_state_of_ended_session() {
         run_command(&from, number, create_command()).await.unwrap();
     }
     let last_state = run_command(&from, 1, set_attribute("a", "b")).await.unwrap().state;
-    to.apply(all_log_entries(&from).await).await.unwrap();
+    to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
     assert_eq!(to.final_state(&key(1)), None);
     run_command(&from, 1, Command::Revoke { reason: "logout".into() }).await.unwrap();
     assert_eq!(from.final_state(&key(1)), Some(last_state.clone()));
@@ -198,11 +198,11 @@ async fn caches_last_state_of_ended_session() {
     let ended = from.read(key(1)).await.unwrap().unwrap().state;
     to.merge_states(Partition(0), vec![(key(1), ended)], unknown_coverage()).await.unwrap();
     assert_eq!(to.final_state(&key(1)), Some(last_state.clone()));
-    to.apply(all_log_entries(&from).await).await.unwrap();
+    to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
     assert_eq!(to.final_state(&key(1)), Some(last_state));
-    to.set_clock(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
+    to.set_clock_verdict(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
     two.clock.0.fetch_add(3_600_000 + 60_501, Ordering::Relaxed);
-    to.shared.sweep(Partition(0), u64::MAX).await.unwrap();
+    to.shared.sweep_partition(Partition(0), u64::MAX).await.unwrap();
     assert_eq!(to.deleted_expired_sessions(Partition(0)), [(key(2), START_MS + 1_800_000)]);
-    assert!(to.expiry_history_start_ms() < START_MS);
+    assert!(to.expirations_complete_after_ms() < START_MS);
 }

@@ -53,11 +53,11 @@ async fn release_deletes_partition_from_memory_and_disk() {
     assert_eq!(count_stored_records_and_entries(&engine), (2, 4));
     assert!(
         engine.has_partition_data(RELEASED_PARTITION)
-            && engine.estimated_record_bytes(RELEASED_PARTITION) > Some(800)
+            && engine.estimated_partition_bytes(RELEASED_PARTITION) > Some(800)
     );
-    engine.release(vec![RELEASED_PARTITION]);
+    engine.release_partitions(vec![RELEASED_PARTITION]);
     assert_eq!(
-        (engine.digest(RELEASED_PARTITION), engine.vector(RELEASED_PARTITION)),
+        (engine.digest(RELEASED_PARTITION), engine.advertised_vector(RELEASED_PARTITION)),
         (PartitionDigest::default(), VersionVector::new())
     );
     assert!(
@@ -79,7 +79,7 @@ async fn release_deletes_partition_from_memory_and_disk() {
     engine.shared.store.sync().unwrap();
     let engine = node.crash_and_reopen(engine);
     assert_eq!(
-        (engine.digest(RELEASED_PARTITION), engine.vector(RELEASED_PARTITION)),
+        (engine.digest(RELEASED_PARTITION), engine.advertised_vector(RELEASED_PARTITION)),
         (PartitionDigest::default(), VersionVector::new())
     );
     assert_eq!(digest_and_entry_count(&engine).await, (retained_digest, 4));
@@ -93,13 +93,13 @@ async fn crash_during_release_keeps_all_or_none_of_the_partition() {
         let node = TestNode::new(1);
         let engine = open_with_records(&node).await;
         engine.persist().await.unwrap();
-        let before = (engine.digest(RELEASED_PARTITION), engine.vector(RELEASED_PARTITION));
-        engine.release(vec![RELEASED_PARTITION]);
+        let before = (engine.digest(RELEASED_PARTITION), engine.advertised_vector(RELEASED_PARTITION));
+        engine.release_partitions(vec![RELEASED_PARTITION]);
         for _ in 0..steps {
             tokio::time::sleep(Duration::from_micros(500)).await;
         }
         let engine = node.crash_and_reopen(engine);
-        let after = (engine.digest(RELEASED_PARTITION), engine.vector(RELEASED_PARTITION));
+        let after = (engine.digest(RELEASED_PARTITION), engine.advertised_vector(RELEASED_PARTITION));
         assert_eq!(recompute_digest(&engine, RELEASED_PARTITION).await, after.0);
         if after == before {
             whole += 1;
@@ -122,10 +122,10 @@ async fn reassigned_partition_recovers_local_writes_without_reusing_dots() {
         let engine = open_with_records(&one).await;
         let other = two.open();
         run_command(&engine, RELEASED_KEY, add_to_counter(5)).await.unwrap();
-        other.apply(all_log_entries(&engine).await).await.unwrap();
+        other.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
         let digest = engine.digest(RELEASED_PARTITION);
-        let vector = engine.vector(RELEASED_PARTITION);
-        engine.release(vec![RELEASED_PARTITION]);
+        let vector = engine.advertised_vector(RELEASED_PARTITION);
+        engine.release_partitions(vec![RELEASED_PARTITION]);
 
         let early = other.read(key(RELEASED_KEY)).await.unwrap().unwrap();
         let entries: Vec<LogEntry> = all_log_entries(&other).await;
@@ -135,7 +135,7 @@ async fn reassigned_partition_recovers_local_writes_without_reusing_dots() {
             .merge_states(RELEASED_PARTITION, vec![(key(RELEASED_KEY), early.state)], unknown_coverage())
             .await;
         assert!(matches!(rejected, Err(EngineError::NotReady { .. })), "not before it is cleared");
-        assert_eq!(engine.apply(entries.clone()).await.unwrap().dropped, entries.len());
+        assert_eq!(engine.apply_remote_entries(entries.clone()).await.unwrap().dropped, entries.len());
         assert!(run_command(&engine, RELEASED_KEY, set_attribute("c", "d")).await.is_err());
         wait_for_cleanup(&engine).await;
 
@@ -145,15 +145,15 @@ async fn reassigned_partition_recovers_local_writes_without_reusing_dots() {
                 .merge_states(
                     RELEASED_PARTITION,
                     states,
-                    partition_coverage(other.vector(RELEASED_PARTITION)),
+                    partition_coverage(other.advertised_vector(RELEASED_PARTITION)),
                 )
                 .await
                 .unwrap();
         } else {
-            assert_eq!(engine.apply(entries).await.unwrap().new.len(), 5);
+            assert_eq!(engine.apply_remote_entries(entries).await.unwrap().new.len(), 5);
         }
         assert_eq!(
-            (engine.digest(RELEASED_PARTITION), engine.vector(RELEASED_PARTITION)),
+            (engine.digest(RELEASED_PARTITION), engine.advertised_vector(RELEASED_PARTITION)),
             (digest, vector.clone())
         );
         let written = run_command(&engine, RELEASED_KEY, add_to_counter(2)).await.unwrap();
@@ -162,12 +162,12 @@ async fn reassigned_partition_recovers_local_writes_without_reusing_dots() {
             .read_origin_entries(RELEASED_PARTITION, engine.origin(), vector.get(&engine.origin()), 1)
             .await
             .unwrap();
-        assert_eq!(other.apply(newest).await.unwrap().new.len(), 1);
+        assert_eq!(other.apply_remote_entries(newest).await.unwrap().new.len(), 1);
         assert_eq!(other.digest(RELEASED_PARTITION), engine.digest(RELEASED_PARTITION));
         // A peer cannot use a sequence number that this node never assigned.
-        let mut forged = engine.recent_entries_for_key(key(RELEASED_KEY)).await.pop().unwrap();
+        let mut forged = engine.recent_log_entries_for_key(key(RELEASED_KEY)).await.pop().unwrap();
         forged.seq = 99;
-        assert_eq!(engine.apply(vec![forged]).await.unwrap().refused.len(), 1);
+        assert_eq!(engine.apply_remote_entries(vec![forged]).await.unwrap().refused.len(), 1);
     }
 }
 
@@ -177,8 +177,8 @@ async fn write_before_catch_up_does_not_reuse_sequence_numbers() {
     let two = TestNode::new(2);
     let engine = open_with_records(&one).await;
     let other = two.open();
-    other.apply(all_log_entries(&engine).await).await.unwrap();
-    engine.release(vec![RELEASED_PARTITION]);
+    other.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
+    engine.release_partitions(vec![RELEASED_PARTITION]);
     wait_for_cleanup(&engine).await;
     let written = run_command(&engine, RELEASED_KEY + 9, create_command()).await.unwrap().dot.unwrap();
     assert_eq!(written.seq, 5);
@@ -186,6 +186,6 @@ async fn write_before_catch_up_does_not_reuse_sequence_numbers() {
         .await
         .into_iter()
         .filter(|entry| engine.partition(&entry.key) == RELEASED_PARTITION);
-    assert_eq!(engine.apply(earlier.collect()).await.unwrap().new.len(), 4);
-    assert_eq!(engine.vector(RELEASED_PARTITION).get(&engine.origin()), 5);
+    assert_eq!(engine.apply_remote_entries(earlier.collect()).await.unwrap().new.len(), 4);
+    assert_eq!(engine.advertised_vector(RELEASED_PARTITION).get(&engine.origin()), 5);
 }

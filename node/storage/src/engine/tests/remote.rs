@@ -12,13 +12,13 @@ async fn rejects_malformed_entry_without_changing_state() {
     let entry = all_log_entries(&from).await.remove(0);
     for length in 0..entry.fragment.len() {
         let poison = LogEntry { fragment: entry.fragment.slice(..length), ..entry.clone() };
-        let applied = to.apply(vec![poison]).await.unwrap();
+        let applied = to.apply_remote_entries(vec![poison]).await.unwrap();
         assert_eq!((applied.refused.len(), applied.new.len()), (1, 0));
     }
     assert_eq!(to.digest(Partition(0)), PartitionDigest::default());
     assert!(to.read(key(1)).await.unwrap().is_none());
     assert_eq!(to.stats().refused_entries, entry.fragment.len() as u64);
-    assert_eq!(to.apply(vec![entry.clone(), entry]).await.unwrap().present.len(), 2);
+    assert_eq!(to.apply_remote_entries(vec![entry.clone(), entry]).await.unwrap().present.len(), 2);
     assert_eq!(to.digest(Partition(0)), from.digest(Partition(0)));
 }
 
@@ -30,11 +30,11 @@ async fn defers_entries_with_future_timestamps() {
     let to = two.open();
     one.clock.0.fetch_add(501, Ordering::Relaxed);
     run_command(&from, 1, create_command()).await.unwrap();
-    let applied = to.apply(all_log_entries(&from).await).await.unwrap();
+    let applied = to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
     assert_eq!((applied.held, applied.present.len()), (1, 0));
     assert!(to.read(key(1)).await.unwrap().is_none());
     two.clock.0.fetch_add(1, Ordering::Relaxed);
-    let due = to.shared.deferred_writes.lock().take_due(START_MS + 1);
+    let due = to.shared.deferred_writes.lock().take_ready_entries(START_MS + 1);
     assert_eq!(to.shared.apply_remote_entries(due).await.unwrap().new.len(), 1);
 }
 
@@ -47,8 +47,8 @@ async fn record_stays_partial_until_full_state_arrives() {
     run_command(&from, 1, create_command()).await.unwrap();
     run_command(&from, 1, set_attribute("a", "b")).await.unwrap();
     let late = all_log_entries(&from).await.remove(1);
-    let mut partials = to.subscribe_partial_keys();
-    to.apply(vec![late]).await.unwrap();
+    let mut partials = to.subscribe_partial_record_keys();
+    to.apply_remote_entries(vec![late]).await.unwrap();
     assert_eq!(partials.next().await, [key(1)]);
     assert!(matches!(
         run_command(&to, 1, set_attribute("c", "d")).await,
@@ -56,9 +56,9 @@ async fn record_stays_partial_until_full_state_arrives() {
     ));
     let full = from.read(key(1)).await.unwrap().unwrap();
     to.merge_states(Partition(0), vec![(key(1), full.state)], partition_coverage(full.vector)).await.unwrap();
-    assert!(to.list_partial_keys(Partition(0), 9).is_empty());
+    assert!(to.list_partial_record_keys(Partition(0), 9).is_empty());
     assert_eq!(to.digest(Partition(0)), from.digest(Partition(0)));
-    assert_eq!(to.vector(Partition(0)), from.vector(Partition(0)));
+    assert_eq!(to.advertised_vector(Partition(0)), from.advertised_vector(Partition(0)));
     let record = to.read(key(1)).await.unwrap().unwrap();
     assert!(SessionView::open(&record.state, &to.shared.decode_limits).unwrap().is_complete());
 }
@@ -75,8 +75,10 @@ async fn causal_wait_completes_when_write_arrives() {
     assert_eq!(to.wait_for_writes(&key(1), &token, soon).await, Err(CausalTokenPending));
     let entries = feed.next().await.iter().map(|entry| LogEntry::clone(entry)).collect();
     let record = key(1);
-    let (waited, applied) =
-        tokio::join!(to.wait_for_writes(&record, &token, Duration::from_secs(30)), to.apply(entries));
+    let (waited, applied) = tokio::join!(
+        to.wait_for_writes(&record, &token, Duration::from_secs(30)),
+        to.apply_remote_entries(entries)
+    );
     assert_eq!(waited, Ok(()));
     assert_eq!(applied.unwrap().new.len(), 1);
 }
@@ -88,7 +90,7 @@ async fn repeated_revocation_returns_dot_of_original_revocation() {
     let from = one.open();
     let to = two.open();
     run_command(&from, 1, create_command()).await.unwrap();
-    to.apply(all_log_entries(&from).await).await.unwrap();
+    to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
     let ended = run_command(&from, 1, revoke_command()).await.unwrap();
     let states = vec![(key(1), ended.state.clone())];
     to.merge_states(Partition(0), states, unknown_coverage()).await.unwrap();
@@ -106,11 +108,11 @@ async fn state_past_retention_updates_existing_record_but_creates_none() {
     let to = two.open();
     trust_clock(&to);
     run_command(&from, 1, create_command()).await.unwrap();
-    to.apply(all_log_entries(&from).await).await.unwrap();
+    to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
     run_command(&from, 2, create_command()).await.unwrap();
     run_command(&from, 1, revoke_command()).await.unwrap();
     advance_clock(&two, 3_600_000 + 60_501);
-    assert_eq!(to.apply(all_log_entries(&from).await).await.unwrap().new.len(), 2);
+    assert_eq!(to.apply_remote_entries(all_log_entries(&from).await).await.unwrap().new.len(), 2);
     let stored = to.read(key(1)).await.unwrap().unwrap().state;
     assert!(SessionView::open(&stored, &DecodeLimits::default()).unwrap().revocation().is_some());
     let full = from.read(key(2)).await.unwrap().unwrap();
@@ -130,28 +132,28 @@ async fn malformed_entry_does_not_block_later_entries_and_is_not_forwarded() {
     }
     let entries = all_log_entries(&from).await;
     let poison = LogEntry { fragment: Bytes::from_static(b"poison"), ..entries[1].clone() };
-    let mut partial_feed = to.subscribe_partial_keys();
+    let mut partial_feed = to.subscribe_partial_record_keys();
     let sent = vec![entries[0].clone(), poison.clone(), entries[2].clone()];
-    let applied = to.apply(sent).await.unwrap();
+    let applied = to.apply_remote_entries(sent).await.unwrap();
     let dots = |seqs: [u64; 2]| seqs.map(|seq| (Partition(0), Dot { origin: from.origin(), seq }));
     assert_eq!(applied.present, dots([1, 3]), "what was refused is not confirmed");
     assert_eq!(applied.new.iter().map(|entry| entry.seq).collect::<Vec<_>>(), [1, 3]);
     assert_eq!(applied.refused[0].dot, poison.dot());
-    let all = from.vector(Partition(0));
+    let all = from.advertised_vector(Partition(0));
     assert_eq!(
         to.wait_for_writes(&key(1), &all, Duration::ZERO).await,
         Err(CausalTokenPending),
         "it is not held"
     );
-    assert_eq!(to.vector(Partition(0)).get(&from.origin()), 1, "peers are told of it");
+    assert_eq!(to.advertised_vector(Partition(0)).get(&from.origin()), 1, "peers are told of it");
     assert_eq!(partial_feed.next().await, [key(1)], "the full state is asked for");
     let logged = to.read_origin_entries(Partition(0), from.origin(), 0, 9_000).await.unwrap();
     assert_eq!(logged.iter().map(|entry| entry.seq).collect::<Vec<_>>(), [1, 3]);
     // The rejection survives a restart, so an intact copy is still accepted.
     to.shutdown().await;
     let to = two.crash_and_reopen(to);
-    assert_eq!(to.vector(Partition(0)).get(&from.origin()), 1);
-    assert_eq!(to.apply(vec![entries[1].clone()]).await.unwrap().new.len(), 1);
+    assert_eq!(to.advertised_vector(Partition(0)).get(&from.origin()), 1);
+    assert_eq!(to.apply_remote_entries(vec![entries[1].clone()]).await.unwrap().new.len(), 1);
     assert_eq!(to.digest(Partition(0)), from.digest(Partition(0)));
     assert_eq!(to.wait_for_writes(&key(1), &all, Duration::ZERO).await, Ok(()));
     assert_eq!(to.read_origin_entries(Partition(0), from.origin(), 0, 9_000).await.unwrap().len(), 3);
@@ -172,7 +174,7 @@ async fn original_writer_accepts_imported_state() {
     let imported = run_command(&from, 1, Command::Merge(Box::new(session.clone()))).await.unwrap();
     assert_eq!(imported.state, state);
     let entries = all_log_entries(&from).await;
-    let applied = writer.apply(entries).await.unwrap();
+    let applied = writer.apply_remote_entries(entries).await.unwrap();
     assert_eq!((applied.new.len(), applied.refused), (1, Vec::new()));
     assert_eq!(writer.digest(Partition(0)), from.digest(Partition(0)));
     let again = run_command(&from, 1, Command::Merge(Box::new(session))).await.unwrap();
@@ -244,7 +246,7 @@ async fn rejects_fragment_with_forged_writes() {
     ];
     for (description, change) in forgeries {
         let entry = forge_entry(&TestNode::new(1), change).await;
-        let applied = to.apply(vec![entry]).await.unwrap();
+        let applied = to.apply_remote_entries(vec![entry]).await.unwrap();
         assert_eq!((applied.refused.len(), applied.new.len()), (1, 0), "{description}");
         assert_eq!(to.digest(Partition(0)), digest, "{description}");
     }
@@ -252,7 +254,11 @@ async fn rejects_fragment_with_forged_writes() {
         drop(live_body_mut(it).sets.insert("x".into(), present(own, 1)))
     })
     .await;
-    assert_eq!(to.apply(vec![named]).await.unwrap().new.len(), 1, "what we did write may be named");
+    assert_eq!(
+        to.apply_remote_entries(vec![named]).await.unwrap().new.len(),
+        1,
+        "what we did write may be named"
+    );
     assert!(to.digest(Partition(0)) != digest);
 }
 
@@ -266,21 +272,24 @@ async fn skips_states_with_future_timestamps() {
     one.clock.0.fetch_add(501, Ordering::Relaxed);
     run_command(&from, 2, create_command()).await.unwrap();
     let states = from.scan(Partition(0), None, 9).await.unwrap();
-    let clock = to.shared.hlc.lock().last();
-    let merged =
-        to.merge_states(Partition(0), states.clone(), partition_coverage(from.vector(Partition(0)))).await;
+    let clock = to.shared.hybrid_clock.lock().last();
+    let merged = to
+        .merge_states(Partition(0), states.clone(), partition_coverage(from.advertised_vector(Partition(0))))
+        .await;
     assert!(matches!(merged, Err(EngineError::NotReady { .. })), "{merged:?}");
     assert!(to.read(key(1)).await.unwrap().is_some());
     assert!(to.read(key(2)).await.unwrap().is_none());
-    assert!(to.vector(Partition(0)).is_empty(), "the vector does not pass what was left out");
+    assert!(to.advertised_vector(Partition(0)).is_empty(), "the vector does not pass what was left out");
     assert!(
-        (clock..=START_MS << 16).contains(&to.shared.hlc.lock().last()),
+        (clock..=START_MS << 16).contains(&to.shared.hybrid_clock.lock().last()),
         "no foreign clock moves this one"
     );
     two.clock.0.fetch_add(1, Ordering::Relaxed);
-    to.merge_states(Partition(0), states, partition_coverage(from.vector(Partition(0)))).await.unwrap();
+    to.merge_states(Partition(0), states, partition_coverage(from.advertised_vector(Partition(0))))
+        .await
+        .unwrap();
     assert_eq!(to.digest(Partition(0)), from.digest(Partition(0)));
-    let stamp = to.shared.hlc.lock().last();
+    let stamp = to.shared.hybrid_clock.lock().last();
     assert!(stamp >= (START_MS + 501) << 16, "what is absorbed is observed");
 }
 

@@ -23,7 +23,7 @@ async fn open_after_two_restarts(node: &TestNode) -> (Arc<Engine>, Vec<VersionVe
 fn retire_earlier_incarnations(engine: &Engine, partition: Partition) {
     let floors = engine
         .retired_origins(partition)
-        .with_retired(&engine.vector(partition), |origin| origin != engine.origin());
+        .with_retired(&engine.advertised_vector(partition), |origin| origin != engine.origin());
     engine.retire_origins(partition, floors);
 }
 
@@ -38,7 +38,7 @@ async fn read_like_change_feed(engine: &Engine, progress: &mut ReaderProgress) -
             return (keys, has_missed);
         }
         has_missed |=
-            !beyond.lost.is_empty() || beyond.retired.is_some_and(|floors| !progress.retire(&floors));
+            !beyond.lost.is_empty() || beyond.retired_origins.is_some_and(|floors| !progress.retire(&floors));
         beyond.lost.into_iter().for_each(|(origin, last)| progress.skip_lost(origin, last));
         keys.extend(
             beyond
@@ -91,12 +91,12 @@ async fn cursor_misses_retired_entries_only_if_unread_and_not_in_log() {
         .merge_states(
             PARTITION,
             source.scan(PARTITION, None, 9).await.unwrap(),
-            partition_coverage(source.vector(PARTITION)),
+            partition_coverage(source.advertised_vector(PARTITION)),
         )
         .await
         .unwrap();
     engine.retire_origins(PARTITION, source.retired_origins(PARTITION));
-    assert_eq!(engine.vector(PARTITION), source.vector(PARTITION));
+    assert_eq!(engine.advertised_vector(PARTITION), source.advertised_vector(PARTITION));
     for (seen, vector) in (1..).zip(vectors) {
         let followed = read_like_change_feed(
             &engine,
@@ -118,8 +118,8 @@ async fn a_lost_global_logout_is_never_reported_as_applied() {
         engine.execute(key, add_to_counter(1), &ExecuteOptions::default()).await.unwrap().receipt_vector();
     let engine = node.crash_and_reopen(engine);
     retire_earlier_incarnations(&engine, global);
-    assert_eq!(engine.receipt_vector(global, durable), engine.vector(global));
-    assert_eq!(engine.receipt_vector(global, lost.clone()), lost);
+    assert_eq!(engine.normalize_receipt_vector(global, durable), engine.advertised_vector(global));
+    assert_eq!(engine.normalize_receipt_vector(global, lost.clone()), lost);
 }
 
 #[tokio::test(start_paused = true)]
@@ -128,7 +128,7 @@ async fn never_retires_current_local_origin() {
     run_command(&engine, 1, create_command()).await.unwrap();
     engine.retire_origins(
         PARTITION,
-        RetiredOrigins::default().with_retired(&engine.vector(PARTITION), |_| true),
+        RetiredOrigins::default().with_retired(&engine.advertised_vector(PARTITION), |_| true),
     );
     assert_eq!(run_command(&engine, 2, create_command()).await.unwrap().dot.map(|dot| dot.seq), Some(2));
 }

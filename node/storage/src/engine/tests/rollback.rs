@@ -12,31 +12,34 @@ async fn detects_rollback_for_lost_block_or_incarnation_but_not_for_crash() {
     run_command(&engine, 2, create_command()).await.unwrap();
     let watermark = engine.disk_watermark();
     let engine = node.crash_and_reopen(engine);
-    engine.check_for_rollback(watermark);
-    assert_eq!(*engine.subscribe_rollbacks().borrow(), None);
+    engine.check_for_disk_rollback(watermark);
+    assert_eq!(*engine.subscribe_disk_rollbacks().borrow(), None);
 
-    engine.check_for_rollback(DiskWatermark { synced_block: watermark.synced_block + 1, ..watermark });
-    assert_eq!(*engine.subscribe_rollbacks().borrow(), Some(RollbackAction::CatchUp));
+    engine.check_for_disk_rollback(DiskWatermark {
+        first_unsynced_block: watermark.first_unsynced_block + 1,
+        ..watermark
+    });
+    assert_eq!(*engine.subscribe_disk_rollbacks().borrow(), Some(RollbackAction::CatchUpFromPeers));
 
     let known_incarnation = engine.origin().incarnation + 100_000;
-    engine.check_for_rollback(DiskWatermark { incarnation: known_incarnation, ..watermark });
-    let rollback = engine.subscribe_rollbacks().borrow().unwrap();
-    assert_eq!(rollback, RollbackAction::Restart { known_incarnation });
-    engine.store_rollback(rollback).await.unwrap();
+    engine.check_for_disk_rollback(DiskWatermark { incarnation: known_incarnation, ..watermark });
+    let rollback = engine.subscribe_disk_rollbacks().borrow().unwrap();
+    assert_eq!(rollback, RollbackAction::RestartWithHigherIncarnation { known_incarnation });
+    engine.persist_rollback_marker(rollback).await.unwrap();
     let engine = node.crash_and_reopen(engine);
     assert!(engine.origin().incarnation > known_incarnation);
     assert_eq!(
-        *engine.subscribe_rollbacks().borrow(),
-        Some(RollbackAction::CatchUp),
+        *engine.subscribe_disk_rollbacks().borrow(),
+        Some(RollbackAction::CatchUpFromPeers),
         "so that it still abstains"
     );
-    assert_eq!(*node.crash_and_reopen(engine).subscribe_rollbacks().borrow(), None);
+    assert_eq!(*node.crash_and_reopen(engine).subscribe_disk_rollbacks().borrow(), None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn outdated_snapshot_fails_every_startup_with_recovery_advice() {
     let engine = TestNode::new(1).open();
-    let error = engine.store_rollback(RollbackAction::Outdated).await.unwrap_err();
+    let error = engine.persist_rollback_marker(RollbackAction::StopPermanently).await.unwrap_err();
     assert!(error.to_string().contains("sojourn node replace"), "{error}");
     let shared = &engine.shared;
     let again = Engine::open(shared.store.clone(), shared.config.clone(), shared.env.clone());

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
-use crate::engine::shared::Shared;
+use crate::engine::shared::EngineShared;
 use crate::store::StoreError;
 
 impl Engine {
@@ -13,13 +13,13 @@ impl Engine {
     /// # Errors
     /// Returns [`EngineError::NotReady`] with the reason if it does not. After a failed disk write or sync,
     /// the error is permanent.
-    pub fn health(&self) -> Result<(), EngineError> {
+    pub fn check_writable(&self) -> Result<(), EngineError> {
         self.shared.check_writable()
     }
 
     /// Permanently stops accepting writes, because another part of the node has detected a disk failure.
     /// Otherwise, buffered writes would be acknowledged and then lost.
-    pub fn mark_failed(&self, failure: &StoreError) {
+    pub fn mark_disk_failed(&self, failure: &StoreError) {
         self.shared.log.mark_failed(&failure.to_string());
     }
 
@@ -29,7 +29,7 @@ impl Engine {
     }
 }
 
-impl Shared {
+impl EngineShared {
     fn check_writable(&self) -> Result<(), EngineError> {
         self.log.check_health()?;
         if self.replica_id.load(Ordering::Acquire) == 0 {
@@ -41,7 +41,7 @@ impl Shared {
     /// Returns whether a write can be admitted without waiting.
     pub(super) fn has_write_capacity(&self) -> bool {
         self.replica_id.load(Ordering::Acquire) != 0
-            && self.log.has_capacity()
+            && self.log.has_buffer_capacity()
             && self.is_within_dirty_limit()
     }
 
@@ -56,7 +56,7 @@ impl Shared {
             return Ok(());
         }
         self.check_writable()?;
-        self.log.wait_for_capacity().await?;
+        self.log.wait_for_buffer_capacity().await?;
         self.request_checkpoints_until(|| self.is_within_dirty_limit()).await
     }
 
@@ -67,7 +67,7 @@ impl Shared {
         is_done: impl Fn() -> bool,
     ) -> Result<(), EngineError> {
         while !is_done() {
-            let checkpointed = self.checkpoint_progress.notified();
+            let checkpointed = self.checkpoint_progress_notify.notified();
             tokio::pin!(checkpointed);
             // Register before checking again, so that a checkpoint in between is not missed.
             checkpointed.as_mut().enable();
@@ -75,7 +75,7 @@ impl Shared {
                 break;
             }
             self.check_writable()?;
-            self.checkpoint_requested.notify_one();
+            self.checkpoint_request_notify.notify_one();
             checkpointed.await;
         }
         Ok(())
@@ -83,15 +83,23 @@ impl Shared {
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `mark_failed`")]
+    #[deprecated(note = "renamed to `mark_disk_failed`")]
     #[doc(hidden)]
     pub fn fail(&self, failure: &StoreError) {
-        self.mark_failed(failure)
+        self.mark_disk_failed(failure)
     }
 
     #[deprecated(note = "renamed to `wait_for_failure`")]
     #[doc(hidden)]
     pub async fn failed(&self) {
         self.wait_for_failure().await
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `check_writable`")]
+    #[doc(hidden)]
+    pub fn health(&self) -> Result<(), EngineError> {
+        self.check_writable()
     }
 }

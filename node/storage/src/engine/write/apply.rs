@@ -5,33 +5,33 @@ use bytes::Bytes;
 use sojourn_model::command::{Command, Reply};
 use sojourn_model::session::hlc::from_wall_ms;
 use sojourn_model::session::{AttributeRef, Dot, Key, SessionView, SkippedCounts, Stamp};
-use sojourn_model::step::{OverwriteOutcome, StepContext, overwritten_attributes, try_overwrite};
+use sojourn_model::step::{OverwriteOutcome, StepContext, overwritten_attributes, try_overwrite_attributes};
 use sojourn_model::validate::limits::check_encoded_size;
 
 use super::ExecuteOptions;
 use crate::engine::error::EngineError;
-use crate::engine::log::{EntryView, LogEntry};
+use crate::engine::log::{LogEntry, LogEntryView};
 use crate::engine::partition::PartitionState;
 use crate::engine::partition::deltas::ChangeScope;
 use crate::engine::partition::idempotency::WriteOutcome;
-use crate::engine::shared::Shared;
+use crate::engine::shared::EngineShared;
 
 /// A write that has been assigned its unique ID and timestamp, but is not logged yet.
 struct PendingWrite<'w> {
-    key: Key,
+    record_key: Key,
     options: &'w ExecuteOptions,
-    ctx: StepContext<'w>,
+    step_context: StepContext<'w>,
 }
 
 impl PendingWrite<'_> {
     fn to_log_entry(&self, fragment: Bytes) -> LogEntry {
-        let Dot { origin, seq } = self.ctx.dot;
+        let Dot { origin, seq } = self.step_context.dot;
         let ExecuteOptions { ack, trace, .. } = self.options;
-        LogEntry { origin, seq, key: self.key, ack: *ack, fragment, trace: trace.clone() }
+        LogEntry { origin, seq, key: self.record_key, ack: *ack, fragment, trace: trace.clone() }
     }
 }
 
-impl Shared {
+impl EngineShared {
     /// Applies a command to its record, which must be cached or known not to exist.
     pub(super) fn apply_command(
         &self,
@@ -45,41 +45,41 @@ impl Shared {
         // sequence numbers.
         let write = self.begin_write(self.next_dot(partition), key, options, now_ms);
         if let (Some(record), Some(attributes)) =
-            (partition.cached_state(&key), overwritten_attributes(command))
+            (partition.cached_record(&key), overwritten_attributes(command))
             && let Ok(view) = SessionView::open(record, &self.decode_limits)
-            && let Some(overwrite) = try_overwrite(view, &attributes, command, &write.ctx)
+            && let Some(overwrite) = try_overwrite_attributes(view, &attributes, command, &write.step_context)
         {
-            return self.apply_overwrite(partition, &write, overwrite, &attributes, command);
+            return self.apply_attribute_overwrite(partition, &write, overwrite, &attributes, command);
         }
-        self.apply_step(partition, &write, command)
+        self.apply_command_to_decoded_session(partition, &write, command)
     }
 
     fn next_dot(&self, partition: &PartitionState) -> Dot {
-        let origin = self.origin();
+        let origin = self.local_origin();
         Dot { origin, seq: partition.last_assigned_seq(&origin) + 1 }
     }
 
     fn begin_write<'w>(
         &'w self,
         dot: Dot,
-        key: Key,
+        record_key: Key,
         options: &'w ExecuteOptions,
         now_ms: u64,
     ) -> PendingWrite<'w> {
-        let configured = self.config.limits_of(key.partition(self.config.partition_count));
+        let configured = self.config.limits_for_partition(record_key.partition(self.config.partition_count));
         let limits = options.limits.as_deref().unwrap_or(configured);
         let stamp = Stamp { hlc: self.next_timestamp(now_ms), origin: dot.origin };
         let unread = SkippedCounts::default();
         PendingWrite {
-            key,
+            record_key,
             options,
-            ctx: StepContext { dot, stamp, now_ms, shown: options.shown, limits, unread },
+            step_context: StepContext { dot, stamp, now_ms, shown: options.shown, limits, unread },
         }
     }
 
     /// Logs and applies an update that only overwrites attributes, by patching the record's bytes. If
     /// `verify_excerpts` is set, also runs `command` on the fully decoded session and compares the results.
-    fn apply_overwrite(
+    fn apply_attribute_overwrite(
         &self,
         partition: &mut PartitionState,
         write: &PendingWrite<'_>,
@@ -87,50 +87,49 @@ impl Shared {
         attributes: &[AttributeRef<'_>],
         command: &Command,
     ) -> Result<WriteOutcome, EngineError> {
-        let PendingWrite { key, ctx, .. } = write;
-        let expected = self
-            .config
-            .verify_excerpts
-            .then(|| self.expected_record_and_fragment(partition.cached_state(key)?, command, ctx));
+        let PendingWrite { record_key, step_context, .. } = write;
+        let expected = self.config.verify_excerpts.then(|| {
+            self.expected_record_and_fragment(partition.cached_record(record_key)?, command, step_context)
+        });
         let OverwriteOutcome::Patch(patch) = overwrite else {
             assert!(
                 expected.flatten().is_none(),
                 "an update that produced no patch changes the whole session"
             );
-            return Ok(WriteOutcome { reply: Reply::Updated, dot: None, block: None });
+            return Ok(WriteOutcome { reply: Reply::Updated, dot: None, log_block_number: None });
         };
-        let block = self.append_write_to_log(partition, write, patch.fragment())?;
-        partition.patch_record(*key, &patch, attributes.iter().map(|attribute| attribute.name));
-        let fragment = || Bytes::copy_from_slice(patch.fragment());
-        let mut actual = || Some((partition.cached_state(key)?.clone(), fragment()));
+        let block = self.append_write_to_log(partition, write, patch.encoded_fragment())?;
+        partition.patch_record(*record_key, &patch, attributes.iter().map(|attribute| attribute.name));
+        let fragment = || Bytes::copy_from_slice(patch.encoded_fragment());
+        let mut actual = || Some((partition.cached_record(record_key)?.clone(), fragment()));
         assert!(expected.is_none_or(|it| it == actual()), "patching differs from changing the whole session");
-        self.commits.push(|| write.to_log_entry(fragment()));
-        Ok(WriteOutcome { reply: Reply::Updated, dot: Some(ctx.dot), block: Some(block) })
+        self.commit_buffer.push(|| write.to_log_entry(fragment()));
+        Ok(WriteOutcome { reply: Reply::Updated, dot: Some(step_context.dot), log_block_number: Some(block) })
     }
 
-    fn apply_step(
+    fn apply_command_to_decoded_session(
         &self,
         partition: &mut PartitionState,
         write: &PendingWrite<'_>,
         command: &Command,
     ) -> Result<WriteOutcome, EngineError> {
-        let &PendingWrite { key, ref ctx, .. } = write;
-        let old_record = partition.cached_state(&key).cloned();
-        let (step, state) = self.run_step(old_record.as_ref(), command, ctx)?;
+        let &PendingWrite { record_key, ref step_context, .. } = write;
+        let old_record = partition.cached_record(&record_key).cloned();
+        let (step, state) = self.evaluate_command(old_record.as_ref(), command, step_context)?;
         let Some(fragment) = step.fragment else {
-            return Ok(WriteOutcome { reply: step.reply, dot: None, block: None });
+            return Ok(WriteOutcome { reply: step.reply, dot: None, log_block_number: None });
         };
-        check_encoded_size(state.len(), ctx.limits)?;
+        check_encoded_size(state.len(), step_context.limits)?;
         let changed = ChangeScope::for_write(&fragment, old_record.as_ref(), self.config.base_bytes_min);
         // A create or a revocation replicates its entire state, so reuse the bytes that are already encoded.
         let fragment = if fragment == step.state { state.clone() } else { fragment.encode() };
         let block = self.append_write_to_log(partition, write, &fragment)?;
-        partition.replace_record(key, old_record.as_ref(), Some(state), !step.state.complete, changed);
+        partition.replace_record(record_key, old_record.as_ref(), Some(state), !step.state.complete, changed);
         if let Some(old_record) = old_record.filter(|_| step.state.has_ended()) {
-            self.ended_cache.insert(key, old_record, None);
+            self.ended_session_cache.insert(record_key, old_record, None);
         }
-        self.commits.push(|| write.to_log_entry(fragment));
-        Ok(WriteOutcome { reply: step.reply, dot: Some(ctx.dot), block: Some(block) })
+        self.commit_buffer.push(|| write.to_log_entry(fragment));
+        Ok(WriteOutcome { reply: step.reply, dot: Some(step_context.dot), log_block_number: Some(block) })
     }
 
     /// Appends a write to the log, and returns the number of its block.
@@ -143,15 +142,22 @@ impl Shared {
         write: &PendingWrite<'_>,
         fragment: &[u8],
     ) -> Result<u64, EngineError> {
-        let &PendingWrite { key, options, ctx: StepContext { dot, stamp, now_ms, .. } } = write;
-        let entry = EntryView { origin: dot.origin, seq: dot.seq, key, ack: options.ack, fragment };
+        let &PendingWrite { record_key, options, step_context: StepContext { dot, stamp, now_ms, .. } } =
+            write;
+        let entry = LogEntryView {
+            origin: dot.origin,
+            seq: dot.seq,
+            record_key,
+            needs_confirmation: options.ack,
+            fragment,
+        };
         let hlc_max = self
-            .timestamp_lead_max_ms()
+            .timestamp_ahead_of_clock_max_ms()
             .map_or(u64::MAX, |ahead_ms| from_wall_ms(now_ms.saturating_add(ahead_ms)));
         let block = self.log.append(entry, stamp.hlc, hlc_max)?;
-        partition.vectors.add(dot);
-        partition.log_index.add(dot, block);
-        partition.record_logged_block(block);
+        partition.received_dots.add(dot);
+        partition.log_index.add_entry(dot, block);
+        partition.retain_block_until_checkpoint(block);
         Ok(block)
     }
 }

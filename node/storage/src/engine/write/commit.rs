@@ -7,50 +7,52 @@ use sojourn_model::step::StepError;
 
 use super::{Committed, ExecuteOptions};
 use crate::engine::error::EngineError;
-use crate::engine::partition::idempotency::{IdempotencyWindow, WriteOutcome};
-use crate::engine::partition::{LoadedRecord, Lookup, PartitionState};
-use crate::engine::shared::Shared;
+use crate::engine::partition::idempotency::{IdempotencyCache, WriteOutcome};
+use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
+use crate::engine::shared::EngineShared;
 
-pub(super) enum CommitAttempt {
+pub(super) enum CommitAttemptOutcome {
     /// The command was executed. The second field is the number of the log block that contains the write, or
     /// `None` if nothing was logged.
-    Done(Committed, Option<u64>),
+    Executed(Committed, Option<u64>),
     /// The record is not cached, and must be read from the store before the next attempt.
-    CacheMiss { evictions: u64 },
+    CacheMiss { eviction_count: u64 },
 }
 
-impl Shared {
-    pub(super) fn commit(
+impl EngineShared {
+    pub(super) fn try_commit_command(
         &self,
         partition: &mut PartitionState,
         key: Key,
         command: &Command,
         options: &ExecuteOptions,
         loaded: Option<&LoadedRecord>,
-    ) -> Result<CommitAttempt, EngineError> {
+    ) -> Result<CommitAttemptOutcome, EngineError> {
         if partition.pending_cleanup().is_some() {
             return Err(EngineError::not_ready("the session's partition has moved to other nodes"));
         }
-        match partition.look_up(&key, loaded) {
-            Lookup::Found(_) | Lookup::Absent => {}
+        match partition.look_up_record(&key, loaded) {
+            CacheLookup::Found(_) | CacheLookup::Absent => {}
             // The lost record may have been a revoked session, whose ID must not be created again.
-            Lookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
+            CacheLookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
             // A newly generated ID cannot have a record on disk, so skip the read.
-            Lookup::CacheMiss { .. } if options.is_new_key && matches!(command, Command::Create(_)) => {}
-            Lookup::CacheMiss { evictions } => return Ok(CommitAttempt::CacheMiss { evictions }),
+            CacheLookup::CacheMiss { .. } if options.is_new_key && matches!(command, Command::Create(_)) => {}
+            CacheLookup::CacheMiss { eviction_count } => {
+                return Ok(CommitAttemptOutcome::CacheMiss { eviction_count });
+            }
         }
         let now_ms = self.trusted_wall_ms()?;
-        let call = options
-            .idempotency_key
-            .as_ref()
-            .map(|retry_key| IdempotencyWindow::hash_request(&key, retry_key));
+        let request_hash =
+            options.idempotency_key.as_ref().map(|retry_key| IdempotencyCache::hash_request(&key, retry_key));
         // A retry returns the outcome of the first attempt, without applying the command again.
-        if let Some(done) = call.and_then(|call| partition.idempotency_window.find(call, now_ms)) {
-            return Ok(self.build_commit_result(partition, &key, done));
+        if let Some(saved_outcome) = request_hash
+            .and_then(|request_hash| partition.idempotency_window.find_outcome(request_hash, now_ms))
+        {
+            return Ok(self.build_commit_result(partition, &key, saved_outcome));
         }
         let outcome = self.apply_command(partition, key, command, options, now_ms)?;
-        if let Some(call) = call {
-            partition.idempotency_window.remember(call, outcome.clone(), now_ms);
+        if let Some(request_hash) = request_hash {
+            partition.idempotency_window.save_outcome(request_hash, outcome.clone(), now_ms);
         }
         Ok(self.build_commit_result(partition, &key, outcome))
     }
@@ -60,26 +62,26 @@ impl Shared {
         partition: &mut PartitionState,
         key: &Key,
         outcome: WriteOutcome,
-    ) -> CommitAttempt {
-        let state = partition.cached_state(key).cloned().unwrap_or_default();
+    ) -> CommitAttemptOutcome {
+        let state = partition.cached_record(key).cloned().unwrap_or_default();
         let mut vector = self.writes_visible_in_record(partition, key);
         if let Reply::Revoked { dot, .. } = &outcome.reply {
             // The revocation may have arrived in a peer's state before its log entry, so add its dot to the
             // causal token explicitly.
             vector.merge((*dot).into());
-            partition.vectors.normalize(&mut vector, false);
+            partition.received_dots.collapse_retired_origins(&mut vector, false);
         }
         if sojourn_model::injected_bug!(ReceiptOfOwnVector) {
-            vector = partition.vectors.highest_received();
+            vector = partition.received_dots.highest_received_seqs();
         }
         if sojourn_model::injected_bug!(TokenLeavesOutOwnWrite)
             && let Some(dot) = outcome.dot
         {
             vector.dots.remove(&dot.origin);
         }
-        CommitAttempt::Done(
+        CommitAttemptOutcome::Executed(
             Committed { reply: outcome.reply, dot: outcome.dot, state, vector },
-            outcome.block,
+            outcome.log_block_number,
         )
     }
 }

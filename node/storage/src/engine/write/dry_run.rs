@@ -8,7 +8,7 @@ use sojourn_model::validate::limits::check_encoded_size;
 
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
-use crate::engine::partition::idempotency::IdempotencyWindow;
+use crate::engine::partition::idempotency::IdempotencyCache;
 
 use super::ExecuteOptions;
 
@@ -18,7 +18,7 @@ impl Engine {
     ///
     /// # Errors
     /// Returns the same errors as [`Self::execute`].
-    pub async fn dry_run(
+    pub async fn dry_run_command(
         &self,
         key: Key,
         command: &Command,
@@ -27,17 +27,15 @@ impl Engine {
         let record = self.read(key).await?;
         let shared = &self.shared;
         let now_ms = self.trusted_wall_ms()?;
-        let (partition, cell) = shared.cell_for_key(&key)?;
+        let (partition, cell) = shared.partition_cell_for_key(&key)?;
         let origin = self.origin();
-        let request_hash = options
-            .idempotency_key
-            .as_ref()
-            .map(|retry_key| IdempotencyWindow::hash_request(&key, retry_key));
-        let (is_duplicate, last_given) = {
+        let request_hash =
+            options.idempotency_key.as_ref().map(|retry_key| IdempotencyCache::hash_request(&key, retry_key));
+        let (is_duplicate, last_seq) = {
             let mut state = cell.state.lock();
             (
                 request_hash.is_some_and(|request_hash| {
-                    state.idempotency_window.find(request_hash, now_ms).is_some()
+                    state.idempotency_window.find_outcome(request_hash, now_ms).is_some()
                 }),
                 state.last_assigned_seq(&origin),
             )
@@ -46,19 +44,20 @@ impl Engine {
             return Ok(());
         }
         // The step needs an unused dot and timestamp. Neither is reserved, because the result is discarded.
-        let dot = Dot { origin, seq: last_given + 1 };
-        let stamp = Stamp { hlc: self.last_stamp().max(from_wall_ms(now_ms)) + 1, origin };
-        let limits = options.limits.as_deref().unwrap_or(shared.config.limits_of(partition));
+        let dot = Dot { origin, seq: last_seq + 1 };
+        let stamp = Stamp { hlc: self.highest_timestamp().max(from_wall_ms(now_ms)) + 1, origin };
+        let limits = options.limits.as_deref().unwrap_or(shared.config.limits_for_partition(partition));
         let shown = options.shown;
         let unread = SkippedCounts::default();
         let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread };
-        let (_, state) = shared.run_step(record.as_ref().map(|record| &record.state), command, &ctx)?;
+        let (_, state) =
+            shared.evaluate_command(record.as_ref().map(|record| &record.state), command, &ctx)?;
         Ok(check_encoded_size(state.len(), limits)?)
     }
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `dry_run`")]
+    #[deprecated(note = "renamed to `dry_run_command`")]
     #[doc(hidden)]
     pub async fn check(
         &self,
@@ -66,6 +65,6 @@ impl Engine {
         command: &Command,
         options: &ExecuteOptions,
     ) -> Result<(), EngineError> {
-        self.dry_run(key, command, options).await
+        self.dry_run_command(key, command, options).await
     }
 }

@@ -20,9 +20,9 @@ use sojourn_model::session::{Dot, Key, Partition, SecretHash, SessionLimits, Ses
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
-use crate::engine::partition::idempotency::IdempotencyWindow;
-use crate::engine::shared::{PartitionCell, Shared};
-use commit::CommitAttempt;
+use crate::engine::partition::idempotency::IdempotencyCache;
+use crate::engine::shared::{EngineShared, PartitionCell};
+use commit::CommitAttemptOutcome;
 pub use redis_key::LoggedWrite;
 
 /// Whether a write is synced to the local disk before or after the response.
@@ -99,21 +99,21 @@ impl Engine {
         options: &ExecuteOptions,
     ) -> Result<Committed, EngineError> {
         let shared = &self.shared;
-        let (partition, cell) = shared.cell_for_key(&key)?;
+        let (partition, cell) = shared.partition_cell_for_key(&key)?;
         shared.wait_while_throttled(partition, &command).await;
         shared.wait_for_write_capacity().await?;
         let mut loaded = None;
         let (committed, block) = loop {
-            match shared
-                .with_partition(cell, |state| shared.commit(state, key, &command, options, loaded.as_ref()))?
-            {
-                CommitAttempt::Done(committed, block) => break (committed, block),
-                CommitAttempt::CacheMiss { evictions } => {
-                    loaded = Some(shared.load_record(key, evictions).await?)
+            match shared.with_partition_lock(cell, |state| {
+                shared.try_commit_command(state, key, &command, options, loaded.as_ref())
+            })? {
+                CommitAttemptOutcome::Executed(committed, block) => break (committed, block),
+                CommitAttemptOutcome::CacheMiss { eviction_count } => {
+                    loaded = Some(shared.load_record(key, eviction_count).await?)
                 }
             }
         };
-        shared.after_commit(partition, cell, &command, &committed);
+        shared.run_post_commit_tasks(partition, cell, &command, &committed);
         // A command that changed nothing may rely on an earlier write that is not durable yet, so it waits
         // for that write. Touches, replay marks and lapses skip this wait.
         match (block, &command) {
@@ -121,9 +121,10 @@ impl Engine {
                 self.wait_for_block_sync(block).await?
             }
             (Some(_), _) | (None, Command::Touch | Command::MarkReplay | Command::Lapse { .. }) => {}
-            (None, _) => {
-                self.ensure_durable(cell, &key, options.durability).await.map_err(into_unsynced_error)?
-            }
+            (None, _) => self
+                .wait_until_record_durable(cell, &key, options.durability)
+                .await
+                .map_err(into_unsynced_error)?,
         }
         Ok(committed)
     }
@@ -141,25 +142,26 @@ impl Engine {
         options: &ExecuteOptions,
     ) -> Option<(Committed, Option<u64>)> {
         let shared = &self.shared;
-        let (partition, cell) = shared.cell_for_key(&key).ok()?;
-        if !shared.has_write_capacity() || shared.remaining_throttle(partition, command).is_some() {
+        let (partition, cell) = shared.partition_cell_for_key(&key).ok()?;
+        if !shared.has_write_capacity() || shared.remaining_throttle_time(partition, command).is_some() {
             return None;
         }
-        let attempt = shared.with_partition(cell, |state| shared.commit(state, key, command, options, None));
-        let Ok(CommitAttempt::Done(committed, block)) = attempt else { return None };
+        let attempt = shared
+            .with_partition_lock(cell, |state| shared.try_commit_command(state, key, command, options, None));
+        let Ok(CommitAttemptOutcome::Executed(committed, block)) = attempt else { return None };
         // A command that changed nothing may rely on an earlier write that is not durable yet. A plain touch
         // never does.
         let can_acknowledge = || match command {
             Command::Touch => true,
             Command::Update(update) if update.touch => {
-                is_durable(&cell.state.lock(), &key, options.durability)
+                is_known_durable(&cell.state.lock(), &key, options.durability)
             }
             _ => false,
         };
         if block.is_none() && !can_acknowledge() {
             return None;
         }
-        shared.after_commit(partition, cell, command, &committed);
+        shared.run_post_commit_tasks(partition, cell, command, &committed);
         Some((committed, block))
     }
 
@@ -178,28 +180,32 @@ impl Engine {
     /// since startup and within the last `idempotency_window_ms` count.
     #[must_use]
     pub fn is_duplicate_request(&self, key: &Key, idempotency_key: &[u8]) -> bool {
-        let Ok((_, cell)) = self.shared.cell_for_key(key) else { return false };
+        let Ok((_, cell)) = self.shared.partition_cell_for_key(key) else { return false };
         let now_ms = self.shared.env.clock.wall_ms();
         cell.state
             .lock()
             .idempotency_window
-            .find(IdempotencyWindow::hash_request(key, idempotency_key), now_ms)
+            .find_outcome(IdempotencyCache::hash_request(key, idempotency_key), now_ms)
             .is_some()
     }
 
     /// Waits until a record's current state has the requested durability. A command that changed nothing
     /// needs this before it is acknowledged, because an earlier write that made the same change may not be
     /// durable yet.
-    async fn ensure_durable(
+    async fn wait_until_record_durable(
         &self,
         cell: &PartitionCell,
         key: &Key,
         durability: Durability,
     ) -> Result<(), EngineError> {
-        let is_unlogged = cell.state.lock().is_unlogged(key);
+        let is_unlogged = cell.state.lock().record_has_unlogged_writes(key);
         // A state that was merged from a peer is not in the log, so only a checkpoint makes it durable.
-        match (is_unlogged, self.shared.log.newest_block()) {
-            (true, _) => self.shared.request_checkpoints_until(|| !cell.state.lock().is_unlogged(key)).await,
+        match (is_unlogged, self.shared.log.newest_block_number()) {
+            (true, _) => {
+                self.shared
+                    .request_checkpoints_until(|| !cell.state.lock().record_has_unlogged_writes(key))
+                    .await
+            }
             (false, Some(block)) if durability == Durability::Synced => {
                 self.shared.log.wait_until_synced(block).await
             }
@@ -208,10 +214,10 @@ impl Engine {
     }
 }
 
-impl Shared {
+impl EngineShared {
     /// Updates the namespace usage if the command created or revoked a session. Then wakes the partition's
     /// waiters, and evicts records if the cache is over its limit.
-    fn after_commit(
+    fn run_post_commit_tasks(
         &self,
         partition: Partition,
         cell: &PartitionCell,
@@ -224,24 +230,24 @@ impl Shared {
                 _ if partition == Partition::global(self.config.partition_count) => {}
                 Command::Create(create) => {
                     let bytes = committed.state.len() as u64;
-                    self.usage_tracker.lock().record_created(partition, &create.namespace, bytes);
+                    self.namespace_usage_tracker.lock().add_session(partition, &create.namespace, bytes);
                 }
                 Command::Revoke { .. } => {
                     if let Ok(view) = SessionView::open(&committed.state, &self.decode_limits) {
-                        self.usage_tracker.lock().record_ended(partition, view.namespace());
+                        self.namespace_usage_tracker.lock().subtract_session(partition, view.namespace());
                     }
                 }
                 _ => {}
             }
         }
-        self.after_command(cell, committed.dot);
+        self.wake_waiters_and_evict(cell, committed.dot);
     }
 
     /// Wakes the partition's waiters if the command wrote anything, and evicts records if the cache is over
     /// its limit.
-    fn after_command(&self, cell: &PartitionCell, written: Option<Dot>) {
-        if written.is_some() {
-            cell.vector_advanced.notify_waiters();
+    fn wake_waiters_and_evict(&self, cell: &PartitionCell, written_dot: Option<Dot>) {
+        if written_dot.is_some() {
+            cell.vector_advanced_notify.notify_waiters();
         }
         self.evict_a_few_records(cell);
     }
@@ -249,8 +255,8 @@ impl Shared {
 
 /// Returns whether a record is already known to have the requested durability, so that
 /// [`Engine::wait_until_record_durable`] can be skipped.
-fn is_durable(partition: &PartitionState, key: &Key, durability: Durability) -> bool {
-    durability == Durability::Buffered && !partition.is_unlogged(key)
+fn is_known_durable(partition: &PartitionState, key: &Key, durability: Durability) -> bool {
+    durability == Durability::Buffered && !partition.record_has_unlogged_writes(key)
 }
 
 /// Converts a sync failure into `EngineError::Unsynced`. A "not ready" error would make the client retry on

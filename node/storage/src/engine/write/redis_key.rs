@@ -7,7 +7,7 @@ use sojourn_model::session::{Dot, Key, SessionView};
 use super::ExecuteOptions;
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
-use crate::engine::partition::{Lookup, PartitionState};
+use crate::engine::partition::{CacheLookup, PartitionState};
 
 /// A write's unique ID, and the log block that contains the write.
 #[derive(Clone, Copy, Debug)]
@@ -15,59 +15,66 @@ pub struct LoggedWrite {
     /// The write's unique ID.
     pub dot: Dot,
     /// The number of the log block that contains the write.
-    pub block: u64,
+    pub block_number: u64,
 }
 
 impl Engine {
     /// Applies a Redis write ([`Command::Key`]) if that needs no waiting. Returns `None`, with nothing
     /// changed, if the record is not cached or backpressure applies. The caller should then call
     /// [`Self::prepare_redis_write`] and try again.
-    pub fn try_write_key(
+    pub fn try_write_redis_key(
         &self,
         key: Key,
         command: &Command,
         options: &ExecuteOptions,
     ) -> Result<Option<LoggedWrite>, EngineError> {
         let shared = &self.shared;
-        let (partition, cell) = shared.cell_for_key(&key)?;
-        if !shared.has_write_capacity() || shared.remaining_throttle(partition, command).is_some() {
+        let (partition, cell) = shared.partition_cell_for_key(&key)?;
+        if !shared.has_write_capacity() || shared.remaining_throttle_time(partition, command).is_some() {
             return Ok(None);
         }
-        let action = if let Command::Key(write) = command { &write.action } else { &KeyAction::Change };
+        let action = if let Command::Key(write) = command { &write.action } else { &KeyAction::Update };
         let write = |state: &mut PartitionState| {
             if state.pending_cleanup().is_some() {
                 return Err(EngineError::not_ready("the key's partition has moved to other nodes"));
             }
-            if state.cached_state(&key).is_none() && !matches!(state.look_up(&key, None), Lookup::Absent) {
+            if state.cached_record(&key).is_none()
+                && !matches!(state.look_up_record(&key, None), CacheLookup::Absent)
+            {
                 return Ok(None);
             }
             // Namespace usage includes a record until it is revoked or lapses, even if it has expired.
-            let was_counted = !matches!(action, KeyAction::Change)
-                && state.cached_state(&key).is_some_and(|record| {
+            let was_counted = !matches!(action, KeyAction::Update)
+                && state.cached_record(&key).is_some_and(|record| {
                     SessionView::open(record, &shared.decode_limits).is_ok_and(|view| !view.has_ended())
                 });
             let outcome = shared.apply_command(state, key, command, options, shared.trusted_wall_ms()?)?;
-            let bytes = state.cached_state(&key).map_or(0, |record| record.len() as u64);
-            let logged = outcome.dot.zip(outcome.block).map(|(dot, block)| LoggedWrite { dot, block });
+            let bytes = state.cached_record(&key).map_or(0, |record| record.len() as u64);
+            let logged = outcome
+                .dot
+                .zip(outcome.log_block_number)
+                .map(|(dot, block_number)| LoggedWrite { dot, block_number });
             Ok(logged.map(|logged| (logged, was_counted, bytes)))
         };
-        let Some((logged, was_counted, bytes)) = shared.with_partition(cell, write)? else { return Ok(None) };
+        let Some((logged, was_counted, bytes)) = shared.with_partition_lock(cell, write)? else {
+            return Ok(None);
+        };
         match action {
-            KeyAction::Begin(birth) if !was_counted => {
-                shared.usage_tracker.lock().record_created(partition, &birth.namespace, bytes);
+            KeyAction::StartGeneration(birth) if !was_counted => {
+                shared.namespace_usage_tracker.lock().add_session(partition, &birth.namespace, bytes);
             }
             KeyAction::Delete { namespace, .. } if was_counted => {
-                shared.usage_tracker.lock().record_ended(partition, namespace);
+                shared.namespace_usage_tracker.lock().subtract_session(partition, namespace);
             }
             _ => {}
         }
-        shared.after_command(cell, Some(logged.dot));
+        shared.wake_waiters_and_evict(cell, Some(logged.dot));
         Ok(Some(logged))
     }
 
     /// Prepares for another attempt at a Redis write. Waits while the disk or a replica in this region is too
     /// far behind, and then loads the record into the cache.
-    pub async fn prepare_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
+    pub async fn prepare_redis_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
         self.shared.wait_while_throttled(self.partition(&key), command).await;
         self.shared.wait_for_write_capacity().await?;
         self.read(key).await.map(drop)
@@ -83,8 +90,8 @@ impl Engine {
     /// written to the partition since startup.
     pub fn last_logged_write(&self, key: &Key) -> Option<LoggedWrite> {
         let origin = self.origin();
-        let seq = self.shared.cell_for_key(key).ok()?.1.state.lock().last_assigned_seq(&origin);
-        let block = self.shared.log.newest_block()?;
-        (seq > 0).then_some(LoggedWrite { dot: Dot { origin, seq }, block })
+        let seq = self.shared.partition_cell_for_key(key).ok()?.1.state.lock().last_assigned_seq(&origin);
+        let block_number = self.shared.log.newest_block_number()?;
+        (seq > 0).then_some(LoggedWrite { dot: Dot { origin, seq }, block_number })
     }
 }

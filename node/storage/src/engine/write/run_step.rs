@@ -8,23 +8,23 @@ use sojourn_model::step::{StepContext, StepOutput, step};
 
 use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
-use crate::engine::shared::Shared;
+use crate::engine::shared::EngineShared;
 
-impl Shared {
+impl EngineShared {
     /// Computes the effect of a command on a record, without storing it. `old_record` is `None` if the record
     /// does not exist. Returns the command's output and the new encoded record, or the old record if nothing
     /// changed. The session in the output may have only the fields that the command accessed.
-    pub(super) fn run_step(
+    pub(super) fn evaluate_command(
         &self,
         old_record: Option<&Bytes>,
         command: &Command,
         ctx: &StepContext<'_>,
     ) -> Result<(StepOutput, Bytes), EngineError> {
-        let excerpt_result = self.run_step_on_excerpt(old_record, command, ctx).transpose();
+        let excerpt_result = self.evaluate_on_accessed_fields(old_record, command, ctx).transpose();
         if self.config.verify_excerpts
             && let Some(excerpt_result) = &excerpt_result
         {
-            let is_same = match (excerpt_result, self.run_step_on_whole_session(old_record, command, ctx)) {
+            let is_same = match (excerpt_result, self.evaluate_on_whole_session(old_record, command, ctx)) {
                 (Ok((from_excerpt, record)), Ok((from_whole, whole))) => {
                     (&from_excerpt.fragment, &from_excerpt.reply, record)
                         == (&from_whole.fragment, &from_whole.reply, &whole)
@@ -34,7 +34,7 @@ impl Shared {
             };
             assert!(is_same, "changing an excerpt differs from changing the whole session");
         }
-        excerpt_result.unwrap_or_else(|| self.run_step_on_whole_session(old_record, command, ctx))
+        excerpt_result.unwrap_or_else(|| self.evaluate_on_whole_session(old_record, command, ctx))
     }
 
     /// Runs a command on the fully decoded session, and returns the encoded record and the encoded change
@@ -45,22 +45,25 @@ impl Shared {
         command: &Command,
         ctx: &StepContext<'_>,
     ) -> Option<(Bytes, Bytes)> {
-        let (step, record) = self.run_step_on_whole_session(Some(old_record), command, ctx).ok()?;
+        let (step, record) = self.evaluate_on_whole_session(Some(old_record), command, ctx).ok()?;
         Some((record, step.fragment?.encode()))
     }
 
     /// Runs a command on only the fields that it accesses. Returns `None` if the command needs the whole
     /// session.
-    fn run_step_on_excerpt(
+    fn evaluate_on_accessed_fields(
         &self,
         old_record: Option<&Bytes>,
         command: &Command,
         ctx: &StepContext<'_>,
     ) -> Result<Option<(StepOutput, Bytes)>, EngineError> {
-        let (Some(old_record), Some(parts)) = (old_record, command.accessed_parts()) else { return Ok(None) };
-        let excerpt = excerpt::decode_for_write(old_record, &parts, ctx.dot.origin, &self.decode_limits);
+        let (Some(old_record), Some(parts)) = (old_record, command.accessed_entries()) else {
+            return Ok(None);
+        };
+        let excerpt =
+            excerpt::decode_excerpt_for_write(old_record, &parts, ctx.dot.origin, &self.decode_limits);
         let Some((session, source)) = excerpt.map_err(corrupt_record_error)? else { return Ok(None) };
-        let step = step(Some(session), command, &StepContext { unread: source.skipped, ..*ctx })?;
+        let step = step(Some(session), command, &StepContext { unread: source.skipped_counts, ..*ctx })?;
         let record = if step.fragment.is_none() {
             Some(old_record.clone())
         } else {
@@ -69,7 +72,7 @@ impl Shared {
         Ok(record.map(|record| (step, record)))
     }
 
-    fn run_step_on_whole_session(
+    fn evaluate_on_whole_session(
         &self,
         old_record: Option<&Bytes>,
         command: &Command,

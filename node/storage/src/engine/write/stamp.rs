@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use sojourn_model::session::{Origin, ReplicaId};
 
 use crate::engine::Engine;
-use crate::engine::shared::Shared;
+use crate::engine::shared::EngineShared;
 
 impl Engine {
     /// Sets this node's replica ID. The engine rejects writes until it is set.
@@ -17,26 +17,26 @@ impl Engine {
     /// counter). The replica ID is 0 until it is set.
     #[must_use]
     pub fn origin(&self) -> Origin {
-        self.shared.origin()
+        self.shared.local_origin()
     }
 
     /// Returns the highest timestamp that this node has assigned to a write or received from a peer.
     #[must_use]
-    pub fn last_stamp(&self) -> u64 {
-        self.shared.hlc.lock().last()
+    pub fn highest_timestamp(&self) -> u64 {
+        self.shared.hybrid_clock.lock().last()
     }
 }
 
-impl Shared {
-    pub(in crate::engine) fn origin(&self) -> Origin {
+impl EngineShared {
+    pub(in crate::engine) fn local_origin(&self) -> Origin {
         Origin { replica: ReplicaId(self.replica_id.load(Ordering::Acquire)), incarnation: self.incarnation }
     }
 
     /// Returns a new timestamp for a local write at `now_ms`.
     pub(super) fn next_timestamp(&self, now_ms: u64) -> u64 {
-        let mut clock = self.hlc.lock();
+        let mut clock = self.hybrid_clock.lock();
         // Discard any lead that came from a wrong clock. Otherwise, peers would defer all later writes too.
-        if let Some(ahead_max_ms) = self.timestamp_lead_max_ms() {
+        if let Some(ahead_max_ms) = self.timestamp_ahead_of_clock_max_ms() {
             clock.rewind_if_ahead(now_ms, ahead_max_ms);
         }
         clock.tick(now_ms)
@@ -45,11 +45,19 @@ impl Shared {
     /// Returns how far a timestamp may be ahead of the wall clock, in milliseconds. A timestamp that is
     /// further ahead came from a wrong clock. Returns `None` if this node cannot judge that, because a
     /// majority of clocks does not agree with its own.
-    pub(super) fn timestamp_lead_max_ms(&self) -> Option<u64> {
+    pub(super) fn timestamp_ahead_of_clock_max_ms(&self) -> Option<u64> {
         // Allow twice the maximum offset: a peer's clock may be ahead by that offset, and the local clock may
         // be set back by as much.
         let ahead_max_ms = 2 * self.config.clock_offset_max_ms;
-        (self.clock_guard.is_agreed() && !sojourn_model::injected_bug!(StampsStayAhead))
+        (self.clock_guard.agrees_with_majority() && !sojourn_model::injected_bug!(StampsStayAhead))
             .then_some(ahead_max_ms)
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `highest_timestamp`")]
+    #[doc(hidden)]
+    pub fn last_stamp(&self) -> u64 {
+        self.highest_timestamp()
     }
 }

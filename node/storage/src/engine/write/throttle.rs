@@ -10,34 +10,40 @@ use sojourn_model::session::Partition;
 use tokio::sync::Notify;
 
 use crate::engine::Engine;
-use crate::engine::shared::Shared;
+use crate::engine::shared::EngineShared;
 
 #[derive(Default)]
-pub(in crate::engine) struct Throttle {
+pub(in crate::engine) struct WriteThrottle {
     /// The monotonic clock time until which writes must wait, in microseconds, or 0 if writes are not
     /// throttled.
-    until_us: AtomicU64,
-    released: Notify,
+    throttled_until_us: AtomicU64,
+    unthrottle_notify: Notify,
 }
 
 impl Engine {
     /// Makes local writes wait until the monotonic clock reaches `until`. Each call replaces the previous
     /// deadline, and `Duration::ZERO` lets the waiting writes proceed immediately.
-    pub fn throttle(&self, until: Duration) {
-        let throttle = &self.shared.throttle;
-        throttle.until_us.store(u64::try_from(until.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    pub fn throttle_writes_until(&self, until: Duration) {
+        let throttle = &self.shared.write_throttle;
+        throttle
+            .throttled_until_us
+            .store(u64::try_from(until.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
         if until.is_zero() {
-            throttle.released.notify_waiters();
+            throttle.unthrottle_notify.notify_waiters();
         }
     }
 }
 
-impl Shared {
+impl EngineShared {
     /// Returns how much longer `command` must wait, or `None` if it is not throttled.
-    pub(super) fn remaining_throttle(&self, partition: Partition, command: &Command) -> Option<Duration> {
-        let until_us = self.throttle.until_us.load(Ordering::Relaxed);
+    pub(super) fn remaining_throttle_time(
+        &self,
+        partition: Partition,
+        command: &Command,
+    ) -> Option<Duration> {
+        let until_us = self.write_throttle.throttled_until_us.load(Ordering::Relaxed);
         if until_us == 0
-            || ends_session(command)
+            || is_revocation_or_delete(command)
             || partition == Partition::global(self.config.partition_count)
         {
             return None;
@@ -48,14 +54,14 @@ impl Shared {
     }
 
     pub(super) async fn wait_while_throttled(&self, partition: Partition, command: &Command) {
-        if self.remaining_throttle(partition, command).is_none() {
+        if self.remaining_throttle_time(partition, command).is_none() {
             return;
         }
-        self.counters.throttled_writes.fetch_add(1, Ordering::Relaxed);
+        self.event_counters.throttled_writes.fetch_add(1, Ordering::Relaxed);
         loop {
             // Create the future before checking, so that a release in between is not missed.
-            let released = self.throttle.released.notified();
-            let Some(remaining) = self.remaining_throttle(partition, command) else { return };
+            let released = self.write_throttle.unthrottle_notify.notified();
+            let Some(remaining) = self.remaining_throttle_time(partition, command) else { return };
             // A released writer proceeds even if the throttle is set again. Otherwise, newer writers could
             // starve it.
             if tokio::time::timeout(remaining, released).await.is_ok() {
@@ -65,7 +71,7 @@ impl Shared {
     }
 }
 
-fn ends_session(command: &Command) -> bool {
+fn is_revocation_or_delete(command: &Command) -> bool {
     match command {
         Command::Revoke { .. } => true,
         Command::Key(write) => matches!(write.action, KeyAction::Delete { .. }),

@@ -179,7 +179,10 @@ fn stores_log_blocks_by_number(disk: &dyn TestDisk) {
     let last = |to: &[u8]| {
         store.last_before(Tree::Log, to).unwrap().map(|(key, _)| BlockKey::decode(&key).unwrap().0)
     };
-    assert_eq!((last(&BlockKey::end()), last(&key(256)), last(&key(2))), (Some(256), Some(255), None));
+    assert_eq!(
+        (last(&BlockKey::upper_bound()), last(&key(256)), last(&key(2))),
+        (Some(256), Some(255), None)
+    );
     assert_eq!(store.get(Tree::Log, &key(255)).unwrap().unwrap(), large_value(255));
 }
 
@@ -303,12 +306,12 @@ fn injected_faults_take_effect() {
     assert!(store.get(Tree::Partitions, b"a").is_err() && store.apply(Batch::default()).is_err());
     disk.set_failing(false);
 
-    disk.set_bytes_max(Some(10));
+    disk.set_capacity_bytes(Some(10));
     put(&*store, Tree::Partitions, b"a", b"123456789");
     let mut batch = Batch::default();
     batch.put(Tree::Partitions, b"b", b"".as_slice());
     assert!(store.apply(batch.clone()).is_err());
-    disk.set_bytes_max(None);
+    disk.set_capacity_bytes(None);
     store.apply(batch).unwrap();
 
     assert!(disk.flip_bit(Tree::Partitions, b"a", 0) && !disk.flip_bit(Tree::Partitions, b"none", 0));

@@ -9,7 +9,7 @@ use ring::aead::{Aad, NONCE_LEN, Nonce};
 use sojourn_base::env::{Rng, SharedRng};
 use zeroize::Zeroize;
 
-use super::{StoreError, aead_key};
+use super::{StoreError, build_aead_key};
 use crate::store::keys::WrappedKeys;
 
 /// The prefix of the associated data that is authenticated when a data key is encrypted with the disk key.
@@ -38,7 +38,7 @@ impl DiskKeys {
     /// Decrypts the stored data keys in `wrapped` with the current or the previous disk key, and writes each
     /// one to the same index of `secrets`. `wrapped` is empty if the store has never been opened with a disk
     /// key.
-    pub(super) fn unwrap_all(
+    pub(super) fn unwrap_data_keys(
         &self,
         wrapped: &WrappedKeys,
         secrets: &mut [[u8; 32]],
@@ -57,8 +57,12 @@ impl DiskKeys {
     }
 
     /// Encrypts (wraps) the data keys in `secrets` with the current disk key, so that they can be stored.
-    pub(super) fn wrap_all(&self, secrets: &[[u8; 32]], rng: &SharedRng) -> Result<WrappedKeys, StoreError> {
-        let key = aead_key(&self.current)?;
+    pub(super) fn wrap_data_keys(
+        &self,
+        secrets: &[[u8; 32]],
+        rng: &SharedRng,
+    ) -> Result<WrappedKeys, StoreError> {
+        let key = build_aead_key(&self.current)?;
         let wrap = |(key_index, secret): (usize, &[u8; 32])| {
             let nonce: [u8; NONCE_LEN] = rng.with(|rng| rng.random());
             let mut text = *secret;
@@ -85,7 +89,7 @@ fn unwrap_data_key(
     key_index: usize,
     wrapped: &[u8; 60],
 ) -> Result<Option<[u8; 32]>, StoreError> {
-    let key = aead_key(key)?;
+    let key = build_aead_key(key)?;
     let nonce = &wrapped[..NONCE_LEN];
     let mut text = wrapped[NONCE_LEN..].to_vec();
     let Ok(nonce) = Nonce::try_assume_unique_for_key(nonce) else { return Ok(None) };

@@ -21,12 +21,12 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use sojourn_base::env::{Rng, SharedRng};
 use zeroize::Zeroizing;
 
-use super::keys::{FORMAT_VERSION, FormatVersion, MetaValue, SealSalts, WrappedKeys};
+use super::keys::{DataKeySalts, FORMAT_VERSION, FormatVersion, MetaValue, WrappedKeys};
 use super::{Batch, Entry, Store, StoreError, Tree};
 pub use disk_key::DiskKeys;
 
-const CIPHERTEXT_FORMAT: u8 = 1;
-const HEADER_BYTES: usize = 1 + NONCE_LEN;
+const CIPHERTEXT_FORMAT_VERSION: u8 = 1;
+const CIPHERTEXT_HEADER_BYTES: usize = 1 + NONCE_LEN;
 const DATA_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 key of one start at rest v1";
 
 /// A store wrapper that encrypts all values except those in [`Tree::Meta`]. The keys under which values are
@@ -50,7 +50,7 @@ impl EncryptedStore {
     /// Fails if the disk fails, or if the store needs a disk key (a per-node key that can be rotated). Use
     /// `open_with_disk_keys` for such a store.
     pub fn open(inner: Arc<dyn Store>, key: &[u8; 32], rng: &SharedRng) -> Result<Self, StoreError> {
-        Self::open_with(inner, key, None, rng)
+        Self::open_with_disk_keys(inner, key, None, rng)
     }
 
     /// Opens the store like [`Self::open`], but optionally protects it with a disk key, which is a per-node
@@ -59,13 +59,13 @@ impl EncryptedStore {
     ///
     /// # Errors
     /// Fails if the store is encrypted with a different disk key, or if the disk fails.
-    pub fn open_with(
+    pub fn open_with_disk_keys(
         inner: Arc<dyn Store>,
         key: &[u8; 32],
         disk_keys: Option<&DiskKeys>,
         rng: &SharedRng,
     ) -> Result<Self, StoreError> {
-        let mut salts = SealSalts::get(&*inner)?.unwrap_or_default();
+        let mut salts = DataKeySalts::get(&*inner)?.unwrap_or_default();
         let wrapped = WrappedKeys::get(&*inner)?.unwrap_or_default();
         let key_index = u32::try_from(salts.0.len()).map_err(|_| StoreError::Unusable {
             detail: "the store has been opened too many times".to_owned(),
@@ -79,10 +79,10 @@ impl EncryptedStore {
         salts.0.push(salt);
         match disk_keys {
             Some(disk_keys) => {
-                disk_keys.unwrap_all(&wrapped, &mut secrets)?;
+                disk_keys.unwrap_data_keys(&wrapped, &mut secrets)?;
                 // Use a random data key, so that the cluster key alone cannot decrypt new values.
                 secrets.push(rng.with(|rng| rng.random()));
-                disk_keys.wrap_all(&secrets, rng)?.put(&mut batch);
+                disk_keys.wrap_data_keys(&secrets, rng)?.put(&mut batch);
                 FormatVersion(FORMAT_VERSION).put(&mut batch);
             }
             None if wrapped.0.is_empty() => secrets.push(derive_data_key(key, &salt)),
@@ -95,44 +95,44 @@ impl EncryptedStore {
         inner.apply(batch)?;
         // Sync before encrypting anything, so that no value can survive a crash without its data key.
         inner.sync()?;
-        let data_keys = secrets.iter().map(aead_key).collect::<Result<_, _>>()?;
+        let data_keys = secrets.iter().map(build_aead_key).collect::<Result<_, _>>()?;
         Ok(Self { inner, data_keys, current_key_index: key_index, nonce_counter: AtomicU64::new(0) })
     }
 
     /// Derives a key that is unique to one store from the cluster key and the store's ID. The result can be
     /// passed to [`Self::open`].
     #[must_use]
-    pub fn derive_key(cluster_key: &[u8; 32], store_id: &[u8; 16]) -> [u8; 32] {
+    pub fn derive_store_key(cluster_key: &[u8; 32], store_id: &[u8; 16]) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new_derive_key("sojourn 2026-11 key at rest v1");
         hasher.update(cluster_key).update(store_id);
         hasher.finalize().into()
     }
 
     /// Encrypts `value` in place, which avoids a second buffer for large log blocks.
-    fn encrypt(&self, tree: Tree, key: &[u8], value: &mut Vec<u8>) -> Result<(), StoreError> {
+    fn encrypt_in_place(&self, tree: Tree, key: &[u8], value: &mut Vec<u8>) -> Result<(), StoreError> {
         let encryption_error = || StoreError::Unusable { detail: "cannot encrypt a value".to_owned() };
         let nonce = build_nonce(self.current_key_index, self.nonce_counter.fetch_add(1, Ordering::Relaxed));
         let sealing_key = self.data_keys.last().ok_or_else(encryption_error)?;
-        value.reserve_exact(HEADER_BYTES + AES_256_GCM.tag_len());
-        value.splice(..0, [CIPHERTEXT_FORMAT].into_iter().chain(nonce));
+        value.reserve_exact(CIPHERTEXT_HEADER_BYTES + AES_256_GCM.tag_len());
+        value.splice(..0, [CIPHERTEXT_FORMAT_VERSION].into_iter().chain(nonce));
         let nonce = Nonce::assume_unique_for_key(nonce);
         let tag = sealing_key.seal_in_place_separate_tag(
             nonce,
             associated_data(tree, key),
-            &mut value[HEADER_BYTES..],
+            &mut value[CIPHERTEXT_HEADER_BYTES..],
         );
         value.extend_from_slice(tag.map_err(|_| encryption_error())?.as_ref());
         Ok(())
     }
 
-    fn decrypt(&self, tree: Tree, key: &[u8], mut sealed: Vec<u8>) -> Result<Vec<u8>, StoreError> {
+    fn decrypt_value(&self, tree: Tree, key: &[u8], mut encrypted: Vec<u8>) -> Result<Vec<u8>, StoreError> {
         if tree == Tree::Meta {
-            return Ok(sealed);
+            return Ok(encrypted);
         }
-        let (header, text) = sealed
-            .split_first_chunk_mut::<HEADER_BYTES>()
+        let (header, text) = encrypted
+            .split_first_chunk_mut::<CIPHERTEXT_HEADER_BYTES>()
             .ok_or_else(|| decryption_error(tree, "it is too short"))?;
-        let [CIPHERTEXT_FORMAT, nonce @ ..] = *header else {
+        let [CIPHERTEXT_FORMAT_VERSION, nonce @ ..] = *header else {
             return Err(decryption_error(tree, "unknown format"));
         };
         let [a, b, c, d, ..] = nonce;
@@ -145,21 +145,21 @@ impl EncryptedStore {
         Ok(opened.map_err(|_| decryption_error(tree, "authentication failed during decryption"))?.to_vec())
     }
 
-    fn decrypt_entry(&self, tree: Tree, (key, sealed): Entry) -> Result<Entry, StoreError> {
-        let value = self.decrypt(tree, &key, sealed)?;
+    fn decrypt_entry(&self, tree: Tree, (key, encrypted): Entry) -> Result<Entry, StoreError> {
+        let value = self.decrypt_value(tree, &key, encrypted)?;
         Ok((key, value))
     }
 }
 
 impl Store for EncryptedStore {
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.inner.get(tree, key)?.map(|sealed| self.decrypt(tree, key, sealed)).transpose()
+        self.inner.get(tree, key)?.map(|sealed| self.decrypt_value(tree, key, sealed)).transpose()
     }
 
     fn apply(&self, mut batch: Batch) -> Result<(), StoreError> {
         for (tree, key, value) in &mut batch.changes {
             if let Some(value) = value.as_mut().filter(|_| *tree != Tree::Meta) {
-                self.encrypt(*tree, key, value)?;
+                self.encrypt_in_place(*tree, key, value)?;
             }
         }
         self.inner.apply(batch)
@@ -201,7 +201,7 @@ fn derive_data_key(key: &[u8; 32], salt: &[u8; 16]) -> [u8; 32] {
     hasher.finalize().into()
 }
 
-fn aead_key(secret: &[u8; 32]) -> Result<LessSafeKey, StoreError> {
+fn build_aead_key(secret: &[u8; 32]) -> Result<LessSafeKey, StoreError> {
     let invalid_key_error = |_| StoreError::Unusable { detail: "invalid at-rest encryption key".to_owned() };
     Ok(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, secret).map_err(invalid_key_error)?))
 }
@@ -215,7 +215,7 @@ fn build_nonce(key_index: u32, counter: u64) -> [u8; NONCE_LEN] {
 }
 
 fn associated_data(tree: Tree, key: &[u8]) -> Aad<Vec<u8>> {
-    Aad::from([&[CIPHERTEXT_FORMAT, tree as u8], key].concat())
+    Aad::from([&[CIPHERTEXT_FORMAT_VERSION, tree as u8], key].concat())
 }
 
 fn decryption_error(tree: Tree, detail: &str) -> StoreError {
@@ -228,6 +228,25 @@ fn decryption_error(tree: Tree, detail: &str) -> StoreError {
 #[deprecated(note = "renamed to `EncryptedStore`")]
 #[doc(hidden)]
 pub type SealedStore = EncryptedStore;
+
+impl EncryptedStore {
+    #[deprecated(note = "renamed to `open_with_disk_keys`")]
+    #[doc(hidden)]
+    pub fn open_with(
+        inner: Arc<dyn Store>,
+        key: &[u8; 32],
+        disk_keys: Option<&DiskKeys>,
+        rng: &SharedRng,
+    ) -> Result<Self, StoreError> {
+        Self::open_with_disk_keys(inner, key, disk_keys, rng)
+    }
+
+    #[deprecated(note = "renamed to `derive_store_key`")]
+    #[doc(hidden)]
+    pub fn derive_key(cluster_key: &[u8; 32], store_id: &[u8; 16]) -> [u8; 32] {
+        Self::derive_store_key(cluster_key, store_id)
+    }
+}
 
 #[cfg(test)]
 mod tests;

@@ -31,7 +31,7 @@ fn encrypts_all_trees_except_meta() {
     for tree in [Tree::Log, Tree::Records, Tree::Partitions, Tree::Raft] {
         let sealed = plain.get(tree, b"k").unwrap().unwrap();
         assert!(!sealed.windows(SECRET.len()).any(|window| window == SECRET), "{tree:?}");
-        assert_eq!(sealed.len(), SECRET.len() + HEADER_BYTES + 16);
+        assert_eq!(sealed.len(), SECRET.len() + CIPHERTEXT_HEADER_BYTES + 16);
     }
     assert_eq!(plain.get(Tree::Meta, b"k").unwrap().unwrap(), SECRET);
 }
@@ -77,7 +77,11 @@ fn nonces_are_unique_across_crashes() {
         for number in 0..10_u8 {
             put(&store, Tree::Records, &[number], SECRET);
             let sealed = store.inner.get(Tree::Records, &[number]).unwrap().unwrap();
-            assert!(nonces.insert(sealed[..HEADER_BYTES].to_vec()), "start {:?}", store.current_key_index);
+            assert!(
+                nonces.insert(sealed[..CIPHERTEXT_HEADER_BYTES].to_vec()),
+                "start {:?}",
+                store.current_key_index
+            );
         }
         disk.crash(Crash::Clean);
     }
@@ -91,14 +95,18 @@ fn cloned_disk_uses_a_different_data_key() {
     put(&open(&clone, 1, 2), Tree::Records, b"k", SECRET);
     let sealed = read_ciphertext(&disk, b"k");
     let other = read_ciphertext(&clone, b"k");
-    assert_eq!(sealed[..HEADER_BYTES], other[..HEADER_BYTES], "the nonces were to be the same");
+    assert_eq!(
+        sealed[..CIPHERTEXT_HEADER_BYTES],
+        other[..CIPHERTEXT_HEADER_BYTES],
+        "the nonces were to be the same"
+    );
     assert_ne!(sealed, other);
 }
 
 #[test]
 fn keys_at_rest_differ_by_cluster_and_disk() {
     let keys = [(1, 1), (1, 2), (2, 1)]
-        .map(|(cluster, disk)| EncryptedStore::derive_key(&[cluster; 32], &[disk; 16]));
+        .map(|(cluster, disk)| EncryptedStore::derive_store_key(&[cluster; 32], &[disk; 16]));
     assert_eq!(BTreeSet::from(keys).len(), 3);
 }
 
@@ -111,7 +119,7 @@ fn open_with_disk_key(
     let disk_keys = DiskKeys { current: [current; 32], previous: previous.map(|key| [key; 32]) };
     let rng = SharedRng::from_seed(u64::from(current));
     let inner = Arc::new(disk.open());
-    EncryptedStore::open_with(inner, &[cluster; 32], Some(&disk_keys), &rng)
+    EncryptedStore::open_with_disk_keys(inner, &[cluster; 32], Some(&disk_keys), &rng)
 }
 
 #[test]
@@ -138,11 +146,11 @@ fn disk_key_rotation_keeps_all_values_readable() {
 fn cluster_key_cannot_decrypt_store_with_disk_key() {
     let disk = SimDisk::new();
     put(&open_with_disk_key(&disk, 1, 10, None).unwrap(), Tree::Records, b"k", SECRET);
-    let salts = SealSalts::get(&disk.open()).unwrap().unwrap();
+    let salts = DataKeySalts::get(&disk.open()).unwrap().unwrap();
     let derived: Vec<_> = salts.0.iter().map(|salt| derive_data_key(&[1; 32], salt)).collect();
     let thief = EncryptedStore {
         inner: Arc::new(disk.open()),
-        data_keys: derived.iter().map(|secret| aead_key(secret).unwrap()).collect(),
+        data_keys: derived.iter().map(|secret| build_aead_key(secret).unwrap()).collect(),
         current_key_index: 1,
         nonce_counter: AtomicU64::new(0),
     };

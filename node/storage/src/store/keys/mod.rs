@@ -43,13 +43,13 @@ pub struct KeyRange {
 
 /// Returns `payload` with the version byte prepended.
 #[must_use]
-pub fn frame(payload: &[u8]) -> Vec<u8> {
+pub fn prepend_version_byte(payload: &[u8]) -> Vec<u8> {
     [&[VALUE_VERSION], payload].concat()
 }
 
 /// Checks that a stored value starts with the expected version byte, and returns the rest. `place` describes
 /// where the value is stored, for error messages.
-pub fn unframe<'a>(place: &str, value: &'a [u8]) -> Result<&'a [u8], StoreError> {
+pub fn strip_version_byte<'a>(place: &str, value: &'a [u8]) -> Result<&'a [u8], StoreError> {
     match value.split_first() {
         Some((&VALUE_VERSION, payload)) => Ok(payload),
         Some((version, _)) => {
@@ -139,7 +139,7 @@ pub struct BlockKey(pub u64);
 
 impl BlockKey {
     /// The length of an encoded key, in bytes.
-    pub const BYTES: usize = 8;
+    pub const ENCODED_BYTES: usize = 8;
 
     /// Returns the key range of the blocks numbered `from..to`.
     #[must_use]
@@ -149,8 +149,8 @@ impl BlockKey {
 
     /// Returns an upper bound that sorts after every block key, for use with [`super::Store::last_before`].
     #[must_use]
-    pub fn end() -> Vec<u8> {
-        key_successor(Self(u64::MAX).encode())
+    pub fn upper_bound() -> Vec<u8> {
+        next_possible_key(Self(u64::MAX).encode())
     }
 }
 
@@ -180,17 +180,17 @@ pub struct RecordKey {
 
 impl RecordKey {
     /// The length of an encoded key, in bytes.
-    pub const BYTES: usize = 18;
+    pub const ENCODED_BYTES: usize = 18;
 
     /// Returns the key range of all records in `partition`. If `after` is set, the range includes only
     /// greater keys.
     #[must_use]
     pub fn range(partition: Partition, after: Option<Key>) -> KeyRange {
         let from = match after {
-            Some(key) => key_successor(Self { partition, key }.encode()),
+            Some(key) => next_possible_key(Self { partition, key }.encode()),
             None => partition.0.to_be_bytes().to_vec(),
         };
-        KeyRange { from, to: key_successor(Self { partition, key: Key([0xff; 16]) }.encode()) }
+        KeyRange { from, to: next_possible_key(Self { partition, key: Key([0xff; 16]) }.encode()) }
     }
 }
 
@@ -214,12 +214,12 @@ pub struct PartitionKey(pub Partition);
 
 impl PartitionKey {
     /// The length of an encoded key, in bytes.
-    pub const BYTES: usize = 2;
+    pub const ENCODED_BYTES: usize = 2;
 
     /// Returns the key range that covers all partitions.
     #[must_use]
     pub fn range() -> KeyRange {
-        KeyRange { from: Vec::new(), to: key_successor(Self(Partition(u16::MAX)).encode()) }
+        KeyRange { from: Vec::new(), to: next_possible_key(Self(Partition(u16::MAX)).encode()) }
     }
 }
 
@@ -253,7 +253,7 @@ pub enum RaftKey {
     Log(u64),
 }
 
-const RAFT_LOG_PREFIX: u8 = 16;
+const RAFT_LOG_KEY_PREFIX: u8 = 16;
 
 impl RaftKey {
     /// Returns the key range of the Raft log entries with indexes `from..to`.
@@ -264,8 +264,8 @@ impl RaftKey {
 
     /// Returns an upper bound that sorts after the key of every Raft log entry.
     #[must_use]
-    pub fn log_end() -> Vec<u8> {
-        key_successor(Self::Log(u64::MAX).encode())
+    pub fn log_upper_bound() -> Vec<u8> {
+        next_possible_key(Self::Log(u64::MAX).encode())
     }
 }
 
@@ -279,7 +279,7 @@ impl StoreKey for RaftKey {
             Self::LastPurged => vec![3],
             Self::StateMachine => vec![4],
             Self::Snapshot => vec![5],
-            Self::Log(index) => [&[RAFT_LOG_PREFIX], &index.to_be_bytes()[..]].concat(),
+            Self::Log(index) => [&[RAFT_LOG_KEY_PREFIX], &index.to_be_bytes()[..]].concat(),
         }
     }
 
@@ -290,7 +290,7 @@ impl StoreKey for RaftKey {
             [3] => Ok(Self::LastPurged),
             [4] => Ok(Self::StateMachine),
             [5] => Ok(Self::Snapshot),
-            [RAFT_LOG_PREFIX, index @ ..] => {
+            [RAFT_LOG_KEY_PREFIX, index @ ..] => {
                 let index = index.try_into().map_err(|_| invalid_key_error(Self::TREE))?;
                 Ok(Self::Log(u64::from_be_bytes(index)))
             }
@@ -339,7 +339,7 @@ pub struct Incarnation(pub u32);
 
 /// The latest wall clock time at which the store was opened, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LatestStart(pub u64);
+pub struct LatestStartupTime(pub u64);
 
 /// A marker that tells the next startup that the store was restored from an old disk snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -365,11 +365,11 @@ pub struct ConfiguredWeight(pub u32);
 /// One random salt per startup, oldest first. The keys that encrypt the store's values are derived from these
 /// salts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SealSalts(pub Vec<[u8; 16]>);
+pub struct DataKeySalts(pub Vec<[u8; 16]>);
 
 /// The fingerprint of the cluster key that protects this store's values.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SealFingerprint(pub Vec<u8>);
+pub struct ClusterKeyFingerprint(pub Vec<u8>);
 
 /// The keys that encrypt the store's values, one per startup, oldest first. Each key is itself encrypted
 /// (wrapped) with the node's disk key.
@@ -378,7 +378,7 @@ pub struct WrappedKeys(pub Vec<[u8; 60]>);
 
 /// The saved addresses of other nodes, in the membership module's encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Contacts(pub Vec<u8>);
+pub struct SavedPeerAddresses(pub Vec<u8>);
 
 /// Implements `MetaValue` for a type, given its key and the functions that encode and decode its payload.
 macro_rules! meta_value {
@@ -388,13 +388,13 @@ macro_rules! meta_value {
 
             fn encode(&self) -> Vec<u8> {
                 let encode: fn(&Self) -> Vec<u8> = $encode;
-                frame(&encode(self))
+                prepend_version_byte(&encode(self))
             }
 
             fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
                 let decode: fn(&[u8]) -> Option<Self> = $decode;
                 let place = concat!("the node's ", stringify!($key));
-                decode(unframe(place, bytes)?)
+                decode(strip_version_byte(place, bytes)?)
                     .ok_or_else(|| corruption_error(place, "invalid value".to_owned()))
             }
         }
@@ -408,7 +408,7 @@ meta_value!(StoreId, StoreId, |it| it.0.to_vec(), |bytes| Some(Self(bytes.try_in
 meta_value!(Incarnation, Incarnation, |it| it.0.to_be_bytes().to_vec(), |bytes| {
     Some(Self(u32::from_be_bytes(bytes.try_into().ok()?)))
 });
-meta_value!(LatestStart, LatestStart, |it| it.0.to_be_bytes().to_vec(), |bytes| {
+meta_value!(LatestStartupTime, LatestStart, |it| it.0.to_be_bytes().to_vec(), |bytes| {
     Some(Self(u64::from_be_bytes(bytes.try_into().ok()?)))
 });
 meta_value!(RestoredSnapshot, RestoredSnapshot, |it| vec![it.is_outdated.into()], |bytes| {
@@ -426,7 +426,7 @@ meta_value!(ReplicaId, ReplicaId, |it| it.0.to_be_bytes().to_vec(), |bytes| {
 meta_value!(NodeName, NodeName, |it| it.0.clone().into_bytes(), |bytes| {
     Some(Self(String::from_utf8(bytes.to_vec()).ok()?))
 });
-meta_value!(SealSalts, SealSalts, |it| it.0.concat(), |bytes| {
+meta_value!(DataKeySalts, SealSalts, |it| it.0.concat(), |bytes| {
     let (salts, rest) = bytes.as_chunks();
     rest.is_empty().then(|| Self(salts.to_vec()))
 });
@@ -436,11 +436,11 @@ meta_value!(WrappedKeys, WrappedKeys, |it| it.0.concat(), |bytes| {
     rest.is_empty().then(|| Self(keys.to_vec()))
 });
 
-meta_value!(SealFingerprint, SealFingerprint, |it| it.0.clone(), |bytes| Some(Self(bytes.to_vec())));
-meta_value!(Contacts, Contacts, |it| it.0.clone(), |bytes| Some(Self(bytes.to_vec())));
+meta_value!(ClusterKeyFingerprint, SealFingerprint, |it| it.0.clone(), |bytes| Some(Self(bytes.to_vec())));
+meta_value!(SavedPeerAddresses, Contacts, |it| it.0.clone(), |bytes| Some(Self(bytes.to_vec())));
 
 /// Returns the smallest byte string that sorts after `key`.
-fn key_successor(mut key: Vec<u8>) -> Vec<u8> {
+fn next_possible_key(mut key: Vec<u8>) -> Vec<u8> {
     key.push(0);
     key
 }
@@ -451,6 +451,60 @@ fn invalid_key_error(tree: Tree) -> StoreError {
 
 fn corruption_error(place: &str, detail: String) -> StoreError {
     StoreError::Corrupt { place: place.to_owned(), detail }
+}
+
+#[deprecated(note = "renamed to `prepend_version_byte`")]
+#[doc(hidden)]
+pub fn frame(payload: &[u8]) -> Vec<u8> {
+    prepend_version_byte(payload)
+}
+
+#[deprecated(note = "renamed to `strip_version_byte`")]
+#[doc(hidden)]
+pub fn unframe<'a>(place: &str, value: &'a [u8]) -> Result<&'a [u8], StoreError> {
+    strip_version_byte(place, value)
+}
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::LatestStartupTime as LatestStart;
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::DataKeySalts as SealSalts;
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::ClusterKeyFingerprint as SealFingerprint;
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::SavedPeerAddresses as Contacts;
+
+impl BlockKey {
+    #[deprecated(note = "renamed to `upper_bound`")]
+    #[doc(hidden)]
+    pub fn end() -> Vec<u8> {
+        Self::upper_bound()
+    }
+
+    #[deprecated(note = "renamed to `ENCODED_BYTES`")]
+    #[doc(hidden)]
+    pub const BYTES: usize = Self::ENCODED_BYTES;
+}
+
+impl RaftKey {
+    #[deprecated(note = "renamed to `log_upper_bound`")]
+    #[doc(hidden)]
+    pub fn log_end() -> Vec<u8> {
+        Self::log_upper_bound()
+    }
+}
+
+impl RecordKey {
+    #[deprecated(note = "renamed to `ENCODED_BYTES`")]
+    #[doc(hidden)]
+    pub const BYTES: usize = Self::ENCODED_BYTES;
 }
 
 #[cfg(test)]

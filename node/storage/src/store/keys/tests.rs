@@ -64,9 +64,9 @@ proptest! {
         prop_assert_eq!(range_contains(&RecordKey::range(b.partition, Some(b.key)), &key), after);
         prop_assert!(range_contains(&PartitionKey::range(), &PartitionKey(a.partition).encode()));
         prop_assert_eq!(range_contains(&BlockKey::range(x, u64::MAX), &BlockKey(y).encode()), x <= y && y < u64::MAX);
-        prop_assert!(BlockKey(x).encode() < BlockKey::end());
+        prop_assert!(BlockKey(x).encode() < BlockKey::upper_bound());
         prop_assert_eq!(range_contains(&RaftKey::log_range(x, u64::MAX), &RaftKey::Log(y).encode()), x <= y && y < u64::MAX);
-        prop_assert!(RaftKey::Log(x).encode() < RaftKey::log_end());
+        prop_assert!(RaftKey::Log(x).encode() < RaftKey::log_upper_bound());
         prop_assert!(RaftKey::Snapshot.encode() < RaftKey::Log(0).encode());
     }
 
@@ -81,15 +81,15 @@ proptest! {
         assert_round_trip(&FormatVersion(number as u32));
         assert_round_trip(&StoreId(bytes));
         assert_round_trip(&Incarnation(number as u32));
-        assert_round_trip(&LatestStart(number));
+        assert_round_trip(&LatestStartupTime(number));
         assert_round_trip(&ClusterId(text.clone()));
         assert_round_trip(&ReplicaId(number as u16));
         assert_round_trip(&NodeName(text));
-        assert_round_trip(&SealSalts(salts));
-        assert_round_trip(&SealFingerprint(bytes.to_vec()));
-        assert_round_trip(&Contacts(payload.clone()));
+        assert_round_trip(&DataKeySalts(salts));
+        assert_round_trip(&ClusterKeyFingerprint(bytes.to_vec()));
+        assert_round_trip(&SavedPeerAddresses(payload.clone()));
         assert_round_trip(&WrappedKeys(vec![[number as u8; 60]; bytes.len() % 4]));
-        prop_assert_eq!(unframe("here", &frame(&payload)).map(<[u8]>::to_vec).unwrap(), payload);
+        prop_assert_eq!(strip_version_byte("here", &prepend_version_byte(&payload)).map(<[u8]>::to_vec).unwrap(), payload);
     }
 
     #[test]
@@ -100,13 +100,13 @@ proptest! {
         prop_assert_eq!(PartitionKey::decode(&bytes).is_ok(), bytes.len() == 2);
         prop_assert!(RaftKey::decode(&bytes).is_err() || bytes.len() == 1 || bytes.len() == 9);
         if bytes.first() != Some(&VALUE_VERSION) {
-            prop_assert!(Incarnation::decode(&bytes).is_err() && SealSalts::decode(&bytes).is_err());
-            prop_assert!(unframe("here", &bytes).is_err());
+            prop_assert!(Incarnation::decode(&bytes).is_err() && DataKeySalts::decode(&bytes).is_err());
+            prop_assert!(strip_version_byte("here", &bytes).is_err());
         }
-        let mut framed = frame(&bytes);
+        let mut framed = prepend_version_byte(&bytes);
         prop_assert_eq!(Incarnation::decode(&framed).is_ok(), bytes.len() == 4);
-        prop_assert_eq!(SealSalts::decode(&framed).is_ok(), bytes.len() % 16 == 0);
+        prop_assert_eq!(DataKeySalts::decode(&framed).is_ok(), bytes.len() % 16 == 0);
         framed[0] = 2;
-        prop_assert!(unframe("here", &framed).unwrap_err().to_string().contains("version 2"));
+        prop_assert!(strip_version_byte("here", &framed).unwrap_err().to_string().contains("version 2"));
     }
 }

@@ -14,16 +14,16 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const FRAME_MAGIC: [u8; 4] = *b"SjLg";
 const CHECKSUM_BYTES: usize = 8;
-const HEADER_FIELDS_BYTES: usize = 4 + 1 + 8 + 8 + 8 + 4;
-const HEADER_BYTES: usize = HEADER_FIELDS_BYTES + CHECKSUM_BYTES;
+const HEADER_BYTES_WITHOUT_CHECKSUM: usize = 4 + 1 + 8 + 8 + 8 + 4;
+const HEADER_BYTES: usize = HEADER_BYTES_WITHOUT_CHECKSUM + CHECKSUM_BYTES;
 
 /// Whether a frame (one record in a log file) writes or removes a log block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FrameKind {
     /// Writes a block, replacing any earlier block with the same number.
-    Block = 1,
+    WriteBlock = 1,
     /// Removes the log block whose number is in the frame's header.
-    Removal = 2,
+    RemoveBlock = 2,
 }
 
 /// The header of a frame, which is one record in a log file. The content of a log block follows it.
@@ -31,7 +31,7 @@ pub(super) enum FrameKind {
 pub(super) struct FrameHeader {
     pub(super) kind: FrameKind,
     pub(super) sequence: u64,
-    pub(super) synced_below: u64,
+    pub(super) first_unsynced_sequence: u64,
     pub(super) block_number: u64,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct FrameHeader {
 pub(super) struct ScannedFrame {
     pub(super) header: FrameHeader,
     /// The byte offset of the frame within the file.
-    pub(super) offset: usize,
+    pub(super) file_offset: usize,
     /// The length of the frame's block, in bytes.
     pub(super) block_len: usize,
     /// Whether the block is complete and matches its checksum.
@@ -50,37 +50,37 @@ pub(super) struct ScannedFrame {
 impl ScannedFrame {
     /// Returns the byte offset of the frame's block within the file.
     pub(super) fn block_offset(&self) -> usize {
-        self.offset + HEADER_BYTES
+        self.file_offset + HEADER_BYTES
     }
 }
 
 /// A frame (one record in a log file) that is ready to be written. It borrows the log block's content to
 /// avoid a copy.
 pub(super) struct Frame<'b> {
-    header: Vec<u8>,
+    encoded_header: Vec<u8>,
     block: &'b [u8],
-    checksum: [u8; CHECKSUM_BYTES],
+    block_checksum: [u8; CHECKSUM_BYTES],
 }
 
 impl<'b> Frame<'b> {
     pub(super) fn new(
-        FrameHeader { kind, sequence, synced_below, block_number }: FrameHeader,
+        FrameHeader { kind, sequence, first_unsynced_sequence, block_number }: FrameHeader,
         block: &'b [u8],
     ) -> Self {
-        let mut header = Vec::with_capacity(HEADER_BYTES);
-        header.extend_from_slice(&FRAME_MAGIC);
-        header.push(kind as u8);
-        header.extend_from_slice(&sequence.to_be_bytes());
-        header.extend_from_slice(&synced_below.to_be_bytes());
-        header.extend_from_slice(&block_number.to_be_bytes());
-        header.extend_from_slice(&u32::try_from(block.len()).unwrap_or(u32::MAX).to_be_bytes());
-        header.extend_from_slice(&xxh3_64(&header).to_be_bytes());
-        Self { header, block, checksum: xxh3_64(block).to_be_bytes() }
+        let mut encoded_header = Vec::with_capacity(HEADER_BYTES);
+        encoded_header.extend_from_slice(&FRAME_MAGIC);
+        encoded_header.push(kind as u8);
+        encoded_header.extend_from_slice(&sequence.to_be_bytes());
+        encoded_header.extend_from_slice(&first_unsynced_sequence.to_be_bytes());
+        encoded_header.extend_from_slice(&block_number.to_be_bytes());
+        encoded_header.extend_from_slice(&u32::try_from(block.len()).unwrap_or(u32::MAX).to_be_bytes());
+        encoded_header.extend_from_slice(&xxh3_64(&encoded_header).to_be_bytes());
+        Self { encoded_header, block, block_checksum: xxh3_64(block).to_be_bytes() }
     }
 
     /// Returns the header, the block and the checksum, for a vectored write.
-    pub(super) fn parts(&self) -> [&[u8]; 3] {
-        [&self.header, self.block, &self.checksum]
+    pub(super) fn byte_slices(&self) -> [&[u8]; 3] {
+        [&self.encoded_header, self.block, &self.block_checksum]
     }
 }
 
@@ -125,11 +125,11 @@ fn find_next_frame(file: &[u8], from: usize) -> Option<ScannedFrame> {
     let (skipped_bytes, (header, block_len)) = heads
         .filter(|(_, window)| window.starts_with(&FRAME_MAGIC))
         .find_map(|(at, window)| Some((at, decode_header(window)?)))?;
-    let offset = from + skipped_bytes;
-    let block_at = offset + HEADER_BYTES;
+    let file_offset = from + skipped_bytes;
+    let block_at = file_offset + HEADER_BYTES;
     let block = file.get(block_at..).and_then(|rest| rest.get(..len_with_checksum(block_len)));
     let is_intact = block.is_some_and(has_valid_checksum);
-    Some(ScannedFrame { header, offset, block_len, is_intact })
+    Some(ScannedFrame { header, file_offset, block_len, is_intact })
 }
 
 /// Decodes a frame header and the length of its block. Returns `None` if the bytes are not a valid header.
@@ -140,17 +140,17 @@ fn decode_header(head: &[u8]) -> Option<(FrameHeader, usize)> {
     }
     let (kind, rest) = fields.strip_prefix(&FRAME_MAGIC)?.split_first()?;
     let (sequence, rest) = rest.split_first_chunk()?;
-    let (synced_below, rest) = rest.split_first_chunk()?;
+    let (first_unsynced_sequence, rest) = rest.split_first_chunk()?;
     let (block_number, length) = rest.split_first_chunk()?;
     let kind = match kind {
-        1 => FrameKind::Block,
-        2 => FrameKind::Removal,
+        1 => FrameKind::WriteBlock,
+        2 => FrameKind::RemoveBlock,
         _ => return None,
     };
-    let [sequence, synced_below, block_number] =
-        [sequence, synced_below, block_number].map(|bytes| u64::from_be_bytes(*bytes));
+    let [sequence, first_unsynced_sequence, block_number] =
+        [sequence, first_unsynced_sequence, block_number].map(|bytes| u64::from_be_bytes(*bytes));
     let bytes = usize::try_from(u32::from_be_bytes(length.try_into().ok()?)).ok()?;
-    Some((FrameHeader { kind, sequence, synced_below, block_number }, bytes))
+    Some((FrameHeader { kind, sequence, first_unsynced_sequence, block_number }, bytes))
 }
 
 #[cfg(test)]
@@ -163,12 +163,12 @@ mod tests {
         let mut out = Vec::new();
         for (sequence, block) in (1..).zip(blocks) {
             let head = FrameHeader {
-                kind: FrameKind::Block,
+                kind: FrameKind::WriteBlock,
                 sequence,
-                synced_below: 1,
+                first_unsynced_sequence: 1,
                 block_number: sequence * 10,
             };
-            out.extend(Frame::new(head, block).parts().concat());
+            out.extend(Frame::new(head, block).byte_slices().concat());
         }
         out
     }

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 
 use self::frame::{Frame, FrameHeader, FrameKind};
 use super::StoreError;
-use super::files::{io_error, sync_directory, write_all_vectored};
+use super::files::{io_error_mapper, sync_directory, write_all_vectored};
 
 /// The size at which a log file is closed and a new one is started, in bytes.
 const FILE_ROTATION_BYTES: u64 = 8 << 20;
@@ -38,33 +38,33 @@ pub(super) struct LogFiles {
 struct LogFilesState {
     /// The usage of each log file, by file number. A file's number is the sequence number of its first frame
     /// (on-disk record).
-    files: BTreeMap<u64, FileUsage>,
+    files_by_number: BTreeMap<u64, LogFileUsage>,
     /// The location of the current version of each log block, by block number.
-    blocks: BTreeMap<u64, BlockLocation>,
+    block_locations: BTreeMap<u64, BlockLocation>,
     /// The log file that is being appended to. It is `None` until this process first writes to the log.
     active_file: Option<Arc<File>>,
     /// The sequence number for the next frame, which is one on-disk record that writes or removes a log
     /// block.
-    next_sequence: u64,
+    next_frame_sequence: u64,
     /// The sequence number of the first frame (on-disk record) that is not yet synced. All earlier frames are
     /// synced.
-    synced_below: u64,
+    first_unsynced_sequence: u64,
 }
 
 /// The size of a log file, and the number of blocks in it that are still needed.
 #[derive(Default)]
-struct FileUsage {
-    bytes: u64,
+struct LogFileUsage {
+    size_bytes: u64,
     /// The number of blocks in the file that have not been rewritten or removed.
-    live_blocks: usize,
+    live_block_count: usize,
 }
 
 /// The location of a block within the log files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct BlockLocation {
     file_number: u64,
-    offset: u64,
-    length: usize,
+    offset_bytes: u64,
+    length_bytes: usize,
 }
 
 impl LogFiles {
@@ -72,7 +72,9 @@ impl LogFiles {
     /// such block.
     fn read_block(&self, number: u64) -> Result<Option<Vec<u8>>, StoreError> {
         loop {
-            let Some(location) = self.state.lock().blocks.get(&number).copied() else { return Ok(None) };
+            let Some(location) = self.state.lock().block_locations.get(&number).copied() else {
+                return Ok(None);
+            };
             match self.read_block_with_checksum(location) {
                 Ok(read) => {
                     return frame::verify_and_strip_checksum(read)
@@ -82,53 +84,60 @@ impl LogFiles {
                 // The file may have been deleted since the lookup. In that case, the block was rewritten or
                 // removed, so look it up again.
                 Err(error) if error.kind() == ErrorKind::NotFound => {
-                    if self.state.lock().blocks.get(&number) == Some(&location) {
-                        return Err(io_error("reading the log")(error));
+                    if self.state.lock().block_locations.get(&number) == Some(&location) {
+                        return Err(io_error_mapper("reading the log")(error));
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
                     return Err(corrupt_block_error(number));
                 }
-                Err(error) => return Err(io_error("reading the log")(error)),
+                Err(error) => return Err(io_error_mapper("reading the log")(error)),
             }
         }
     }
 
     /// Returns up to `items_max` block numbers in `from..to`, in ascending order.
-    fn block_numbers(&self, from: u128, to: u128, items_max: usize) -> Vec<u64> {
+    fn block_numbers_in_range(&self, from: u128, to: u128, items_max: usize) -> Vec<u64> {
         let Ok(from) = u64::try_from(from) else { return Vec::new() };
         let state = self.state.lock();
-        let numbers = state.blocks.range(from..).map(|(number, _)| *number);
+        let numbers = state.block_locations.range(from..).map(|(number, _)| *number);
         numbers.take_while(|number| u128::from(*number) < to).take(items_max).collect()
     }
 
     /// Returns the highest block number that is below `to`.
     fn last_block_before(&self, to: u128) -> Option<u64> {
         let state = self.state.lock();
-        state.blocks.keys().rev().copied().find(|number| u128::from(*number) < to)
+        state.block_locations.keys().rev().copied().find(|number| u128::from(*number) < to)
     }
 
     /// Appends `changes` to the active log file. Each change is a block number and the block's content, or
     /// `None` to remove the block.
     fn append_changes<'c>(&self, changes: &'c [(u64, Option<Vec<u8>>)]) -> Result<(), StoreError> {
         let mut state = self.state.lock();
-        let (number, file) = self.writable_file(&mut state)?;
+        let (number, file) = self.active_or_new_file(&mut state)?;
         let frame = |(sequence, (number, block)): (u64, &'c (u64, Option<Vec<u8>>))| {
-            let kind = if block.is_some() { FrameKind::Block } else { FrameKind::Removal };
-            let head =
-                FrameHeader { kind, sequence, synced_below: state.synced_below, block_number: *number };
+            let kind = if block.is_some() { FrameKind::WriteBlock } else { FrameKind::RemoveBlock };
+            let head = FrameHeader {
+                kind,
+                sequence,
+                first_unsynced_sequence: state.first_unsynced_sequence,
+                block_number: *number,
+            };
             Frame::new(head, block.as_deref().unwrap_or_default())
         };
-        let frames: Vec<_> = (state.next_sequence..).zip(changes).map(frame).collect();
-        let mut parts: Vec<_> = frames.iter().flat_map(Frame::parts).map(IoSlice::new).collect();
-        write_all_vectored(&*file, &mut parts).map_err(io_error("writing the log"))?;
-        state.next_sequence += frames.len() as u64;
+        let frames: Vec<_> = (state.next_frame_sequence..).zip(changes).map(frame).collect();
+        let mut parts: Vec<_> = frames.iter().flat_map(Frame::byte_slices).map(IoSlice::new).collect();
+        write_all_vectored(&*file, &mut parts).map_err(io_error_mapper("writing the log"))?;
+        state.next_frame_sequence += frames.len() as u64;
         for (frame, (block_number, block)) in frames.iter().zip(changes) {
-            let [header_len, length, checksum_len] = frame.parts().map(<[u8]>::len);
-            let size = state.files.entry(number).or_default();
-            let location =
-                BlockLocation { file_number: number, offset: size.bytes + header_len as u64, length };
-            size.bytes += (header_len + length + checksum_len) as u64;
+            let [header_len, length_bytes, checksum_len] = frame.byte_slices().map(<[u8]>::len);
+            let size = state.files_by_number.entry(number).or_default();
+            let location = BlockLocation {
+                file_number: number,
+                offset_bytes: size.size_bytes + header_len as u64,
+                length_bytes,
+            };
+            size.size_bytes += (header_len + length_bytes + checksum_len) as u64;
             state.set_block_location(*block_number, block.is_some().then_some(location));
         }
         self.delete_obsolete_files(&mut state)
@@ -139,58 +148,62 @@ impl LogFiles {
         let (file, next) = {
             let state = self.state.lock();
             match &state.active_file {
-                Some(file) if state.synced_below < state.next_sequence => {
-                    (Arc::clone(file), state.next_sequence)
+                Some(file) if state.first_unsynced_sequence < state.next_frame_sequence => {
+                    (Arc::clone(file), state.next_frame_sequence)
                 }
                 _ => return Ok(()),
             }
         };
         // Sync without the lock, so that writers can continue. Only the frames written before this point are
         // then marked as synced.
-        file.sync_data().map_err(io_error("syncing the log"))?;
+        file.sync_data().map_err(io_error_mapper("syncing the log"))?;
         let mut state = self.state.lock();
-        state.synced_below = state.synced_below.max(next);
+        state.first_unsynced_sequence = state.first_unsynced_sequence.max(next);
         Ok(())
     }
 
     /// Returns the total size of the log files, in bytes.
     pub(super) fn total_bytes(&self) -> u64 {
-        self.state.lock().files.values().map(|size| size.bytes).sum()
+        self.state.lock().files_by_number.values().map(|size| size.size_bytes).sum()
     }
 
     /// Returns the number and handle of the log file to append to. Starts a new file if there is no active
     /// file or it is full.
-    fn writable_file(&self, state: &mut LogFilesState) -> Result<(u64, Arc<File>), StoreError> {
-        if let (Some((number, size)), Some(file)) = (state.files.last_key_value(), &state.active_file) {
-            if size.bytes < FILE_ROTATION_BYTES {
+    fn active_or_new_file(&self, state: &mut LogFilesState) -> Result<(u64, Arc<File>), StoreError> {
+        if let (Some((number, size)), Some(file)) =
+            (state.files_by_number.last_key_value(), &state.active_file)
+        {
+            if size.size_bytes < FILE_ROTATION_BYTES {
                 return Ok((*number, Arc::clone(file)));
             }
             // Sync the full file first, so that only the newest file can lose frames in a power loss.
-            file.sync_data().map_err(io_error("syncing the log"))?;
-            state.synced_below = state.next_sequence;
+            file.sync_data().map_err(io_error_mapper("syncing the log"))?;
+            state.first_unsynced_sequence = state.next_frame_sequence;
         }
-        let file = File::options().write(true).create_new(true).open(self.file_path(state.next_sequence));
-        let file = Arc::new(file.map_err(io_error("creating a log file"))?);
-        sync_directory(&self.directory).map_err(io_error("syncing the log directory"))?;
-        state.files.insert(state.next_sequence, FileUsage::default());
+        let file =
+            File::options().write(true).create_new(true).open(self.file_path(state.next_frame_sequence));
+        let file = Arc::new(file.map_err(io_error_mapper("creating a log file"))?);
+        sync_directory(&self.directory).map_err(io_error_mapper("syncing the log directory"))?;
+        state.files_by_number.insert(state.next_frame_sequence, LogFileUsage::default());
         state.active_file = Some(Arc::clone(&file));
-        Ok((state.next_sequence, file))
+        Ok((state.next_frame_sequence, file))
     }
 
     fn delete_obsolete_files(&self, state: &mut LogFilesState) -> Result<(), StoreError> {
-        while state.files.len() > 1
-            && let Some(oldest) = state.files.first_entry().filter(|oldest| oldest.get().live_blocks == 0)
+        while state.files_by_number.len() > 1
+            && let Some(oldest) =
+                state.files_by_number.first_entry().filter(|oldest| oldest.get().live_block_count == 0)
         {
             let number = oldest.remove_entry().0;
-            fs::remove_file(self.file_path(number)).map_err(io_error("removing a log file"))?;
+            fs::remove_file(self.file_path(number)).map_err(io_error_mapper("removing a log file"))?;
         }
         Ok(())
     }
 
     fn read_block_with_checksum(&self, location: BlockLocation) -> std::io::Result<Vec<u8>> {
         let mut file = File::open(self.file_path(location.file_number))?;
-        file.seek(SeekFrom::Start(location.offset))?;
-        let mut read = vec![0; frame::len_with_checksum(location.length)];
+        file.seek(SeekFrom::Start(location.offset_bytes))?;
+        let mut read = vec![0; frame::len_with_checksum(location.length_bytes)];
         file.read_exact(&mut read)?;
         Ok(read)
     }
@@ -205,14 +218,14 @@ impl LogFilesState {
     /// are still needed in the affected files.
     fn set_block_location(&mut self, number: u64, location: Option<BlockLocation>) {
         if let Some(location) = location {
-            self.files.entry(location.file_number).or_default().live_blocks += 1;
+            self.files_by_number.entry(location.file_number).or_default().live_block_count += 1;
         }
         let before = match location {
-            Some(location) => self.blocks.insert(number, location),
-            None => self.blocks.remove(&number),
+            Some(location) => self.block_locations.insert(number, location),
+            None => self.block_locations.remove(&number),
         };
-        if let Some(size) = before.and_then(|before| self.files.get_mut(&before.file_number)) {
-            size.live_blocks -= 1;
+        if let Some(size) = before.and_then(|before| self.files_by_number.get_mut(&before.file_number)) {
+            size.live_block_count -= 1;
         }
     }
 }

@@ -10,9 +10,9 @@ use std::path::Path;
 use parking_lot::Mutex;
 
 use super::frame::{self, FrameKind, ScannedFrame};
-use super::{BlockLocation, FileUsage, LogFiles, LogFilesState};
+use super::{BlockLocation, LogFileUsage, LogFiles, LogFilesState};
 use crate::store::StoreError;
-use crate::store::files::{io_error, sync_directory};
+use crate::store::files::{io_error_mapper, sync_directory};
 
 /// The number of a log file, and a frame (on-disk record) that was found in it.
 type FrameInFile = (u64, ScannedFrame);
@@ -20,16 +20,18 @@ type FrameInFile = (u64, ScannedFrame);
 impl LogFiles {
     /// Opens the log in `directory`, and creates the directory if it does not exist.
     pub(in crate::store) fn open(directory: &Path) -> Result<Self, StoreError> {
-        fs::create_dir_all(directory).map_err(io_error("creating the log directory"))?;
+        fs::create_dir_all(directory).map_err(io_error_mapper("creating the log directory"))?;
         if let Some(parent) = directory.parent() {
-            sync_directory(parent).map_err(io_error("syncing the data directory"))?;
+            sync_directory(parent).map_err(io_error_mapper("syncing the data directory"))?;
         }
         let log = Self { directory: directory.to_owned(), state: Mutex::default() };
-        let mut state = LogFilesState { next_sequence: 1, ..LogFilesState::default() };
+        let mut state = LogFilesState { next_frame_sequence: 1, ..LogFilesState::default() };
         let mut frames: Vec<FrameInFile> = Vec::new();
         for number in list_file_numbers(directory)? {
-            let bytes = fs::read(log.file_path(number)).map_err(io_error("reading the log"))?;
-            state.files.insert(number, FileUsage { bytes: bytes.len() as u64, live_blocks: 0 });
+            let bytes = fs::read(log.file_path(number)).map_err(io_error_mapper("reading the log"))?;
+            state
+                .files_by_number
+                .insert(number, LogFileUsage { size_bytes: bytes.len() as u64, live_block_count: 0 });
             frames.extend(frame::scan_frames(&bytes).into_iter().map(|found| (number, found)));
         }
         if let Some(torn_index) = find_torn_tail(&frames) {
@@ -39,25 +41,26 @@ impl LogFiles {
         for (file, found) in &frames {
             let location = BlockLocation {
                 file_number: *file,
-                offset: found.block_offset() as u64,
-                length: found.block_len,
+                offset_bytes: found.block_offset() as u64,
+                length_bytes: found.block_len,
             };
             state.set_block_location(
                 found.header.block_number,
-                (found.header.kind == FrameKind::Block).then_some(location),
+                (found.header.kind == FrameKind::WriteBlock).then_some(location),
             );
         }
         let last = frames.iter().map(|(_, found)| found.header.sequence).max().unwrap_or_default();
         // A file without readable frames still uses up its number, so the next file needs a higher one.
-        state.next_sequence = (last + 1).max(state.files.keys().next_back().map_or(1, |number| number + 1));
-        state.synced_below = state.next_sequence;
+        state.next_frame_sequence =
+            (last + 1).max(state.files_by_number.keys().next_back().map_or(1, |number| number + 1));
+        state.first_unsynced_sequence = state.next_frame_sequence;
         log.delete_obsolete_files(&mut state)?;
-        if let Some(newest) = state.files.keys().next_back() {
+        if let Some(newest) = state.files_by_number.keys().next_back() {
             // A killed process may have left frames in the page cache. Sync them, because they now count as
             // durable.
             File::open(log.file_path(*newest))
                 .and_then(|file| file.sync_all())
-                .map_err(io_error("syncing the log"))?;
+                .map_err(io_error_mapper("syncing the log"))?;
         }
         *log.state.lock() = state;
         Ok(log)
@@ -80,24 +83,24 @@ impl LogFiles {
         let file = File::options()
             .write(true)
             .open(self.file_path(*number))
-            .map_err(io_error("truncating the log"))?;
-        file.set_len(first.offset as u64)
+            .map_err(io_error_mapper("truncating the log"))?;
+        file.set_len(first.file_offset as u64)
             .and_then(|()| file.sync_all())
-            .map_err(io_error("truncating the log"))?;
-        if let Some(size) = state.files.get_mut(number) {
-            size.bytes = first.offset as u64;
+            .map_err(io_error_mapper("truncating the log"))?;
+        if let Some(size) = state.files_by_number.get_mut(number) {
+            size.size_bytes = first.file_offset as u64;
         }
-        for later in state.files.split_off(&(number + 1)).into_keys() {
-            fs::remove_file(self.file_path(later)).map_err(io_error("truncating the log"))?;
+        for later in state.files_by_number.split_off(&(number + 1)).into_keys() {
+            fs::remove_file(self.file_path(later)).map_err(io_error_mapper("truncating the log"))?;
         }
-        sync_directory(&self.directory).map_err(io_error("truncating the log"))
+        sync_directory(&self.directory).map_err(io_error_mapper("truncating the log"))
     }
 }
 
 /// Returns the index in `frames` at which a crash cut the log short, if it did. That is the first unsynced
 /// frame that is incomplete or follows a missing frame.
 fn find_torn_tail(frames: &[FrameInFile]) -> Option<usize> {
-    let synced = frames.iter().map(|(_, found)| found.header.synced_below).max()?;
+    let synced = frames.iter().map(|(_, found)| found.header.first_unsynced_sequence).max()?;
     let mut expected = synced;
     frames.iter().position(|(_, found)| {
         let sequence = found.header.sequence;
@@ -111,8 +114,8 @@ fn find_torn_tail(frames: &[FrameInFile]) -> Option<usize> {
 /// sequence number of the first frame (on-disk record) in it.
 fn list_file_numbers(directory: &Path) -> Result<Vec<u64>, StoreError> {
     let mut numbers = Vec::new();
-    for entry in fs::read_dir(directory).map_err(io_error("listing the log files"))? {
-        let name = entry.map_err(io_error("listing the log files"))?.file_name();
+    for entry in fs::read_dir(directory).map_err(io_error_mapper("listing the log files"))? {
+        let name = entry.map_err(io_error_mapper("listing the log files"))?.file_name();
         numbers.extend(name.to_str().and_then(|name| name.parse::<u64>().ok()));
     }
     numbers.sort_unstable();

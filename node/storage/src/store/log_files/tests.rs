@@ -8,7 +8,7 @@ fn write_block(log: &LogFiles, number: u64, byte: u8, bytes: usize) {
 }
 
 fn summarize_blocks(log: &LogFiles) -> BTreeMap<u64, (u8, usize)> {
-    let numbers = log.block_numbers(0, u128::MAX, usize::MAX).into_iter();
+    let numbers = log.block_numbers_in_range(0, u128::MAX, usize::MAX).into_iter();
     numbers
         .map(|number| (number, log.read_block(number).unwrap().unwrap()))
         .map(|(n, it)| (n, (it[0], it.len())))

@@ -20,7 +20,11 @@ impl LogFiles {
         items_max: usize,
     ) -> Result<Vec<Entry>, StoreError> {
         let mut entries = Vec::new();
-        for number in self.block_numbers(block_number_bound(from), block_number_bound(to), items_max) {
+        for number in self.block_numbers_in_range(
+            first_block_number_at_or_after(from),
+            first_block_number_at_or_after(to),
+            items_max,
+        ) {
             // A block that was removed since the numbers were listed is skipped.
             entries.extend(self.read_block(number)?.map(|block| (BlockKey(number).encode(), block)));
         }
@@ -29,7 +33,7 @@ impl LogFiles {
 
     /// Returns the last log block with `key < to`. See [`crate::store::Store::last_before`].
     pub(in crate::store) fn last_before(&self, to: &[u8]) -> Result<Option<Entry>, StoreError> {
-        while let Some(number) = self.last_block_before(block_number_bound(to)) {
+        while let Some(number) = self.last_block_before(first_block_number_at_or_after(to)) {
             if let Some(block) = self.read_block(number)? {
                 return Ok(Some((BlockKey(number).encode(), block)));
             }
@@ -48,9 +52,9 @@ impl LogFiles {
 
 /// Returns the lowest block number whose key sorts at or after `bytes`, which need not be a valid key. The
 /// result is a `u128` because it can exceed `u64::MAX`.
-fn block_number_bound(bytes: &[u8]) -> u128 {
-    let (number, rest) = bytes.split_at(bytes.len().min(BlockKey::BYTES));
-    let mut padded = [0; BlockKey::BYTES];
+fn first_block_number_at_or_after(bytes: &[u8]) -> u128 {
+    let (number, rest) = bytes.split_at(bytes.len().min(BlockKey::ENCODED_BYTES));
+    let mut padded = [0; BlockKey::ENCODED_BYTES];
     padded[..number.len()].copy_from_slice(number);
     u128::from(u64::from_be_bytes(padded)) + u128::from(!rest.is_empty())
 }

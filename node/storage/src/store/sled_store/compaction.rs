@@ -12,14 +12,14 @@ use std::time::Duration;
 use sojourn_base::env::Environment;
 
 use super::super::StoreError;
-use super::database::Database;
-use super::layout::{KEY_UPPER_BOUND, WritePlan, entry_bytes};
+use super::database::SledDatabase;
+use super::layout::{KEY_UPPER_BOUND, SledWritePlan, entry_bytes};
 use super::usage::ScanCursor;
 use super::{SledStore, StoreConfig, WriterState};
 
 /// Compaction is postponed while the stored data shrinks by more than 1/N of its size between two checks,
 /// where N is this value. A compaction at that time would copy data that is about to be deleted.
-const SHRINK_THRESHOLD_DIVISOR: u64 = 50;
+const DATA_SHRINK_THRESHOLD_DIVISOR: u64 = 50;
 
 /// The result of one step of background disk maintenance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,45 +51,51 @@ pub fn should_compact(
 
 /// The input and output sizes of the last compaction since startup.
 #[derive(Clone, Copy, Default)]
-pub(super) struct CompactionResult {
+pub(super) struct CompactionSizes {
     /// The total size of the keys and values when the compaction began, in bytes. The size at the start is
     /// used because data that is deleted during the compaction may already have been copied, and still takes
     /// up space.
-    live_bytes: u64,
+    live_bytes_at_start: u64,
     /// The size of the compacted database on disk, in bytes.
-    disk_bytes: u64,
+    compacted_disk_bytes: u64,
 }
 
-impl CompactionResult {
+impl CompactionSizes {
     /// Estimates the size on disk that a new compaction would produce for `live_bytes` of keys and values.
     /// The last compaction's output size is scaled down in proportion, but never up.
-    fn estimate_disk_bytes(self, live_bytes: u64) -> u64 {
-        let share = u128::from(self.disk_bytes) * u128::from(live_bytes);
-        let share = share.checked_div(self.live_bytes.into()).and_then(|bytes| u64::try_from(bytes).ok());
-        share.map_or(self.disk_bytes, |bytes| bytes.min(self.disk_bytes))
+    fn estimate_compacted_disk_bytes(self, live_bytes: u64) -> u64 {
+        let share = u128::from(self.compacted_disk_bytes) * u128::from(live_bytes);
+        let share =
+            share.checked_div(self.live_bytes_at_start.into()).and_then(|bytes| u64::try_from(bytes).ok());
+        share.map_or(self.compacted_disk_bytes, |bytes| bytes.min(self.compacted_disk_bytes))
     }
 }
 
 /// A compaction that is copying data into a new database.
 pub(super) struct ActiveCompaction {
-    target: Arc<Database>,
-    cursor: ScanCursor,
+    target_database: Arc<SledDatabase>,
+    copy_cursor: ScanCursor,
     /// The total size of the keys and values when the compaction began, in bytes, or 0 if they had not been
     /// counted yet.
-    live_bytes: u64,
+    live_bytes_at_start: u64,
 }
 
 impl ActiveCompaction {
     /// Applies a batch's changes to the new database, but only for keys that the compaction has already
     /// copied. The other keys are copied later, with their new values.
-    pub(super) fn mirror_batch(&self, plan: &WritePlan) -> Result<(), StoreError> {
-        self.target.apply(plan.writes().filter(|(key, _)| self.cursor.has_passed(key)))
+    pub(super) fn mirror_batch(&self, plan: &SledWritePlan) -> Result<(), StoreError> {
+        self.target_database.apply(plan.sled_writes().filter(|(key, _)| self.copy_cursor.has_passed(key)))
     }
 
-    fn copy_next_page(&mut self, source: &Database, from: Vec<u8>, bytes_max: u64) -> Result<(), StoreError> {
+    fn copy_next_page(
+        &mut self,
+        source: &SledDatabase,
+        from: Vec<u8>,
+        bytes_max: u64,
+    ) -> Result<(), StoreError> {
         let step = ScanPage::read(source, from, bytes_max)?;
-        self.target.apply(step.entries.iter().map(|(key, value)| (&key[..], Some(&value[..]))))?;
-        self.cursor = step.cursor;
+        self.target_database.apply(step.entries.iter().map(|(key, value)| (&key[..], Some(&value[..]))))?;
+        self.copy_cursor = step.next_cursor;
         Ok(())
     }
 }
@@ -98,21 +104,21 @@ impl SledStore {
     /// Performs one step of disk maintenance. The first steps after startup measure the size of the stored
     /// data. Later steps compact the database when needed. Blocks on disk I/O.
     pub fn run_maintenance_step(&self) -> Result<MaintenanceProgress, StoreError> {
-        let _upkeep = self.maintenance_lock.lock();
+        let _maintenance_guard = self.maintenance_lock.lock();
         {
-            let mut writer = self.writer.lock();
-            self.check_not_failed()?;
+            let mut writer = self.writer_state.lock();
+            self.check_no_earlier_write_error()?;
             if writer.active_compaction.is_none() {
-                let Some(live_bytes) = writer.live_bytes.total() else {
-                    return self.count_live_bytes_step(&mut writer);
+                let Some(live_bytes) = writer.live_byte_counter.total_bytes() else {
+                    return self.count_next_page_of_live_bytes(&mut writer);
                 };
                 // Delete the copy that an aborted compaction may have left behind.
                 self.directory.remove_stale_databases()?;
                 // While many sessions are expiring, a compaction would copy data that is about to be deleted.
                 // The delay is finite, because the live data cannot keep shrinking by a fixed share forever.
                 let before = std::mem::replace(&mut writer.live_bytes_at_last_check, live_bytes);
-                let is_shrinking = before.saturating_sub(live_bytes) > before / SHRINK_THRESHOLD_DIVISOR;
-                let compacted = writer.last_compaction.estimate_disk_bytes(live_bytes);
+                let is_shrinking = before.saturating_sub(live_bytes) > before / DATA_SHRINK_THRESHOLD_DIVISOR;
+                let compacted = writer.last_compaction_sizes.estimate_compacted_disk_bytes(live_bytes);
                 if is_shrinking
                     || !should_compact(self.database_bytes()?, live_bytes, compacted, &self.config)
                 {
@@ -127,10 +133,10 @@ impl SledStore {
     /// Runs a full compaction now, regardless of the configured thresholds. Reads and writes continue
     /// concurrently.
     pub fn compact(&self) -> Result<(), StoreError> {
-        let _upkeep = self.maintenance_lock.lock();
+        let _maintenance_guard = self.maintenance_lock.lock();
         {
-            let mut writer = self.writer.lock();
-            self.check_not_failed()?;
+            let mut writer = self.writer_state.lock();
+            self.check_no_earlier_write_error()?;
             if writer.active_compaction.is_none() {
                 self.begin_compaction(&mut writer)?;
             }
@@ -177,36 +183,45 @@ impl SledStore {
         environment.spawn.spawn("disk upkeep", Box::pin(task));
     }
 
-    fn count_live_bytes_step(&self, writer: &mut WriterState) -> Result<MaintenanceProgress, StoreError> {
-        let Some(from) = writer.live_bytes.resume_key() else { return Ok(MaintenanceProgress::Idle) };
+    fn count_next_page_of_live_bytes(
+        &self,
+        writer: &mut WriterState,
+    ) -> Result<MaintenanceProgress, StoreError> {
+        let Some(from) = writer.live_byte_counter.resume_key() else { return Ok(MaintenanceProgress::Idle) };
         let step = ScanPage::read(&self.database.read(), from, self.config.compaction_step_bytes)?;
-        writer.live_bytes.add_scanned_bytes(step.bytes, step.cursor);
+        writer.live_byte_counter.add_scanned_bytes(step.total_bytes, step.next_cursor);
         Ok(MaintenanceProgress::Working)
     }
 
     pub(super) fn begin_compaction(&self, writer: &mut WriterState) -> Result<(), StoreError> {
         sojourn_base::info!("starting disk compaction");
-        let target =
-            Arc::new(Database::open(&self.directory.prepare_next_database()?, self.config.cache_bytes)?);
-        let live_bytes = writer.live_bytes.total().unwrap_or_default();
-        writer.active_compaction = Some(ActiveCompaction { target, live_bytes, cursor: ScanCursor::Start });
+        let target_database = Arc::new(SledDatabase::open(
+            &self.directory.prepare_next_database_path()?,
+            self.config.cache_bytes,
+        )?);
+        let live_bytes_at_start = writer.live_byte_counter.total_bytes().unwrap_or_default();
+        writer.active_compaction = Some(ActiveCompaction {
+            target_database,
+            live_bytes_at_start,
+            copy_cursor: ScanCursor::NotStarted,
+        });
         Ok(())
     }
 
     /// Copies the next page of entries to the new database, or switches to that database if the copy is
     /// complete. A failure aborts the compaction.
     fn advance_compaction(&self) -> Result<MaintenanceProgress, StoreError> {
-        let (target, live_bytes) = {
-            let mut writer = self.writer.lock();
+        let (target, live_bytes_at_start) = {
+            let mut writer = self.writer_state.lock();
             let Some(mut copying) = writer.active_compaction.take() else {
                 return Ok(MaintenanceProgress::Idle);
             };
-            if let Some(from) = copying.cursor.resume_key() {
+            if let Some(from) = copying.copy_cursor.resume_key() {
                 copying.copy_next_page(&self.database.read(), from, self.config.compaction_step_bytes)?;
                 writer.active_compaction = Some(copying);
                 return Ok(MaintenanceProgress::Working);
             }
-            let copied = (Arc::clone(&copying.target), copying.live_bytes);
+            let copied = (Arc::clone(&copying.target_database), copying.live_bytes_at_start);
             writer.active_compaction = Some(copying);
             copied
         };
@@ -214,8 +229,9 @@ impl SledStore {
         let synced = target.sync();
         drop(target);
         let old = {
-            let mut writer = self.writer.lock();
-            let target = writer.active_compaction.take().and_then(|copying| Arc::into_inner(copying.target));
+            let mut writer = self.writer_state.lock();
+            let target =
+                writer.active_compaction.take().and_then(|copying| Arc::into_inner(copying.target_database));
             synced?;
             let Some(target) = target else { return Ok(MaintenanceProgress::Idle) };
             self.swap_database(target)?
@@ -223,19 +239,19 @@ impl SledStore {
         // Close and delete the old database after releasing the writer lock, so that writers are not blocked.
         drop(old);
         self.directory.remove_stale_databases()?;
-        self.compactions.fetch_add(1, Ordering::Relaxed);
-        self.writer.lock().last_compaction =
-            CompactionResult { live_bytes, disk_bytes: self.database_bytes()? };
+        self.compaction_count.fetch_add(1, Ordering::Relaxed);
+        self.writer_state.lock().last_compaction_sizes =
+            CompactionSizes { live_bytes_at_start, compacted_disk_bytes: self.database_bytes()? };
         Ok(MaintenanceProgress::Compacted)
     }
 
     /// Replaces the current database with the compacted database `target`, and returns the old one.
-    fn swap_database(&self, target: Database) -> Result<Database, StoreError> {
+    fn swap_database(&self, target: SledDatabase) -> Result<SledDatabase, StoreError> {
         target.sync()?;
         let mut current = self.database.write();
         // If this fails, it is unknown which database a restart will open, so the whole store is marked as
         // failed.
-        self.poison_on_error(self.directory.promote_next_database())?;
+        self.mark_failed_on_error(self.directory.promote_next_database())?;
         Ok(std::mem::replace(&mut *current, target))
     }
 }
@@ -243,20 +259,20 @@ impl SledStore {
 /// The entries that one maintenance step reads from the database.
 struct ScanPage {
     entries: Vec<(sled::IVec, sled::IVec)>,
-    bytes: u64,
-    cursor: ScanCursor,
+    total_bytes: u64,
+    next_cursor: ScanCursor,
 }
 
 impl ScanPage {
-    fn read(database: &Database, from: Vec<u8>, bytes_max: u64) -> Result<Self, StoreError> {
-        let mut step = Self { entries: Vec::new(), bytes: 0, cursor: ScanCursor::End };
+    fn read(database: &SledDatabase, from: Vec<u8>, bytes_max: u64) -> Result<Self, StoreError> {
+        let mut step = Self { entries: Vec::new(), total_bytes: 0, next_cursor: ScanCursor::Finished };
         for entry in database.range(from, KEY_UPPER_BOUND.to_vec()) {
             let (key, value) = entry?;
-            step.bytes += entry_bytes(&key, value.len());
+            step.total_bytes += entry_bytes(&key, value.len());
             let last = key.to_vec();
             step.entries.push((key, value));
-            if step.bytes >= bytes_max {
-                step.cursor = ScanCursor::Through(last);
+            if step.total_bytes >= bytes_max {
+                step.next_cursor = ScanCursor::ScannedThrough(last);
                 break;
             }
         }

@@ -8,18 +8,18 @@ use std::thread;
 use std::time::Duration;
 
 use super::super::StoreError;
-use super::super::files::io_error;
+use super::super::files::io_error_mapper;
 
 /// The size of a segment, the unit in which sled allocates its data file, in bytes.
 ///
 /// sled stores any page that is larger than a quarter of a segment in a separate file, which it never syncs.
 /// The `layout` module therefore splits large values, so that no page reaches that size.
-pub(super) const SEGMENT_BYTES: usize = 2 << 20;
+pub(super) const SLED_SEGMENT_BYTES: usize = 2 << 20;
 
 /// The maximum number of attempts to open a database. Retries are needed because sled's background threads
 /// may still hold the file lock shortly after the database was closed.
 const OPEN_ATTEMPTS_MAX: u32 = 200;
-const OPEN_RETRY_MS: u64 = 25;
+const OPEN_RETRY_DELAY_MS: u64 = 25;
 
 /// The number of batches after which the writer waits for sled to flush. This works around a deadlock that
 /// occurs in sled 0.34 when too many disk writes are queued.
@@ -31,31 +31,31 @@ const OPEN_RETRY_MS: u64 = 25;
 const UNFLUSHED_BATCHES_MAX: u64 = 2;
 
 /// An open sled database, with a separate handle for syncing its data file.
-pub(super) struct Database {
+pub(super) struct SledDatabase {
     db: sled::Db,
     data_file: File,
-    batch_count: AtomicU64,
+    applied_batch_count: AtomicU64,
 }
 
-impl Database {
+impl SledDatabase {
     /// Opens or creates the database, and syncs its files and directories.
     pub(super) fn open(path: &Path, cache_bytes: u64) -> Result<Self, StoreError> {
         let config = sled::Config::new()
             .path(path)
             .cache_capacity(cache_bytes)
             .mode(sled::Mode::LowSpace)
-            .segment_size(SEGMENT_BYTES)
+            .segment_size(SLED_SEGMENT_BYTES)
             .flush_every_ms(None);
         let db = open_with_retries(&config)?;
-        let data_file = File::open(path.join("db")).map_err(io_error("opening the database file"))?;
-        let database = Self { db, data_file, batch_count: AtomicU64::new(0) };
+        let data_file = File::open(path.join("db")).map_err(io_error_mapper("opening the database file"))?;
+        let database = Self { db, data_file, applied_batch_count: AtomicU64::new(0) };
         database.sync()?;
         sync_database_files(path)?;
         Ok(database)
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<sled::IVec>, StoreError> {
-        self.db.get(key).map_err(sled_error("reading"))
+        self.db.get(key).map_err(sled_error_mapper("reading"))
     }
 
     /// Returns a double-ended iterator over the entries with `from <= key < to`.
@@ -64,7 +64,7 @@ impl Database {
         from: Vec<u8>,
         to: Vec<u8>,
     ) -> impl DoubleEndedIterator<Item = Result<(sled::IVec, sled::IVec), StoreError>> {
-        self.db.range(from..to).map(|entry| entry.map_err(sled_error("scanning")))
+        self.db.range(from..to).map(|entry| entry.map_err(sled_error_mapper("scanning")))
     }
 
     /// Applies `writes` atomically. A value of `None` removes the key.
@@ -79,9 +79,11 @@ impl Database {
                 None => batch.remove(key),
             }
         }
-        self.db.apply_batch(batch).map_err(sled_error("writing"))?;
-        if (self.batch_count.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(UNFLUSHED_BATCHES_MAX) {
-            self.db.flush().map_err(sled_error("writing"))?;
+        self.db.apply_batch(batch).map_err(sled_error_mapper("writing"))?;
+        if (self.applied_batch_count.fetch_add(1, Ordering::Relaxed) + 1)
+            .is_multiple_of(UNFLUSHED_BATCHES_MAX)
+        {
+            self.db.flush().map_err(sled_error_mapper("writing"))?;
         }
         Ok(())
     }
@@ -91,8 +93,8 @@ impl Database {
     /// On Linux, sled's flush ends with `sync_file_range`, which writes the pages but flushes neither the
     /// file size nor the disk's write cache. `sync_data` flushes both.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
-        self.db.flush().map_err(sled_error("flushing"))?;
-        self.data_file.sync_data().map_err(io_error("syncing"))
+        self.db.flush().map_err(sled_error_mapper("flushing"))?;
+        self.data_file.sync_data().map_err(io_error_mapper("syncing"))
     }
 }
 
@@ -100,8 +102,8 @@ impl Database {
 /// directories.
 fn sync_database_files(path: &Path) -> Result<(), StoreError> {
     for name in ["conf", "db", "blobs", ".", ".."] {
-        let file = File::open(path.join(name)).map_err(io_error("opening a database file"))?;
-        file.sync_all().map_err(io_error("syncing a database file"))?;
+        let file = File::open(path.join(name)).map_err(io_error_mapper("opening a database file"))?;
+        file.sync_all().map_err(io_error_mapper("syncing a database file"))?;
     }
     Ok(())
 }
@@ -113,16 +115,16 @@ fn open_with_retries(config: &sled::Config) -> Result<sled::Db, StoreError> {
             Ok(db) => return Ok(db),
             Err(error) if attempts < OPEN_ATTEMPTS_MAX && error.to_string().contains("acquire lock") => {
                 attempts += 1;
-                thread::sleep(Duration::from_millis(OPEN_RETRY_MS));
+                thread::sleep(Duration::from_millis(OPEN_RETRY_DELAY_MS));
             }
-            Err(error) => return Err(sled_error("opening the database")(error)),
+            Err(error) => return Err(sled_error_mapper("opening the database")(error)),
         }
     }
 }
 
-fn sled_error(operation: &'static str) -> impl Fn(sled::Error) -> StoreError {
+fn sled_error_mapper(operation: &'static str) -> impl Fn(sled::Error) -> StoreError {
     move |error| match error {
-        sled::Error::Io(error) => io_error(operation)(error),
+        sled::Error::Io(error) => io_error_mapper(operation)(error),
         sled::Error::Unsupported(detail) => StoreError::Unusable { detail },
         error => StoreError::Corrupt {
             place: format!("the database while {operation}"),
@@ -138,7 +140,7 @@ mod tests {
     #[test]
     fn writes_do_not_pile_up_in_sled() {
         let directory = tempfile::tempdir().unwrap();
-        let database = Database::open(directory.path(), 8 << 20).unwrap();
+        let database = SledDatabase::open(directory.path(), 8 << 20).unwrap();
         for value in [Some(&[1; 10][..]), Some(&[2; 15_000]), None] {
             for number in 0..10 * UNFLUSHED_BATCHES_MAX {
                 database.apply([(&number.to_be_bytes()[..], value)]).unwrap();

@@ -25,7 +25,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::super::StoreError;
-use super::super::files::{io_error, sync_directory};
+use super::super::files::{io_error_mapper, sync_directory};
 use super::large_batch::JournalFormat;
 
 /// The supported values of the first line of the `CURRENT` file, newest last. That line names the directory
@@ -35,20 +35,20 @@ use super::large_batch::JournalFormat;
 /// because it did not change the layout.
 ///
 /// [`keys::FORMAT_VERSION`]: crate::store::keys::FORMAT_VERSION
-const SUPPORTED_FORMATS: [&str; 2] = [FORMAT_WITH_LOG_IN_DATABASE, "sojourn store format 3"];
-const FORMAT_WITH_LOG_IN_DATABASE: &str = "sojourn store format 1";
+const SUPPORTED_FORMAT_LINES: [&str; 2] = [FORMAT_LINE_WITH_LOG_IN_DATABASE, "sojourn store format 3"];
+const FORMAT_LINE_WITH_LOG_IN_DATABASE: &str = "sojourn store format 1";
 const LOCK_FILE: &str = "LOCK";
 const CURRENT_FILE: &str = "CURRENT";
 const CURRENT_TEMP_FILE: &str = "CURRENT.next";
 const SYNCED_FILE: &str = "SYNCED";
 const SYNCED_TEMP_FILE: &str = "SYNCED.next";
-const DATABASE_PREFIX: &str = "db-";
+const DATABASE_DIRECTORY_PREFIX: &str = "db-";
 const LOG_DIRECTORY: &str = "log";
 
 /// The maximum number of retries for the directory lock. A process that has just exited, or a child that it
 /// was starting, may briefly still hold the lock.
 const LOCK_RETRIES_MAX: u32 = 20;
-const LOCK_RETRY_MS: u64 = 25;
+const LOCK_RETRY_DELAY_MS: u64 = 25;
 
 /// A data directory that this process has locked.
 pub(super) struct DataDirectory {
@@ -56,10 +56,10 @@ pub(super) struct DataDirectory {
     current_database_number: Mutex<u32>,
     /// Whether, at startup, the directory had the old layout that stores the replication log inside the
     /// database instead of in separate files.
-    has_log_in_database: bool,
+    needs_log_migration: bool,
     /// The highest batch number that this process has written to the `SYNCED` file, which records how far the
     /// database is known to be synced.
-    recorded_batch_number: Mutex<u64>,
+    synced_file_batch_number: Mutex<u64>,
     // This file is kept open to hold the lock. The operating system releases the lock when the process exits,
     // even after a crash.
     _lock: File,
@@ -68,7 +68,7 @@ pub(super) struct DataDirectory {
 impl DataDirectory {
     /// Locks the directory, and initializes it if it is empty or missing.
     pub(super) fn open(path: &Path) -> Result<Self, StoreError> {
-        fs::create_dir_all(path).map_err(io_error("creating the data directory"))?;
+        fs::create_dir_all(path).map_err(io_error_mapper("creating the data directory"))?;
         check_no_unrelated_files(path)?;
         let lock = acquire_directory_lock(path)?;
         let (format, current) = match read_current_file(path)? {
@@ -81,8 +81,8 @@ impl DataDirectory {
         let directory = Self {
             path: path.to_owned(),
             current_database_number: Mutex::new(current),
-            has_log_in_database: format == FORMAT_WITH_LOG_IN_DATABASE,
-            recorded_batch_number: Mutex::new(0),
+            needs_log_migration: format == FORMAT_LINE_WITH_LOG_IN_DATABASE,
+            synced_file_batch_number: Mutex::new(0),
             _lock: lock,
         };
         // Only the first database is named in `CURRENT` before it is created. Any other must already exist.
@@ -111,8 +111,8 @@ impl DataDirectory {
 
     /// Returns whether, at startup, the replication log was still stored inside the database and had to be
     /// moved to separate files.
-    pub(super) fn has_log_in_database(&self) -> bool {
-        self.has_log_in_database
+    pub(super) fn needs_log_migration(&self) -> bool {
+        self.needs_log_migration
     }
 
     /// Records that the replication log was moved from the database to separate files. From now on, those
@@ -123,7 +123,7 @@ impl DataDirectory {
 
     /// Returns the path at which a compaction should create its new database, after deleting any leftover
     /// data at that path.
-    pub(super) fn prepare_next_database(&self) -> Result<PathBuf, StoreError> {
+    pub(super) fn prepare_next_database_path(&self) -> Result<PathBuf, StoreError> {
         let next = self.database_path(self.current_database_number.lock().saturating_add(1));
         remove_directory(&next)?;
         Ok(next)
@@ -141,11 +141,11 @@ impl DataDirectory {
 
     /// Records in the `SYNCED` file that all batches up to `batch_number` are synced.
     pub(super) fn record_synced_batch(&self, batch_number: u64) -> Result<(), StoreError> {
-        let mut recorded = self.recorded_batch_number.lock();
+        let mut recorded = self.synced_file_batch_number.lock();
         if batch_number > *recorded {
             let text = format!("{batch_number}\n");
             replace_file_atomically(&self.path, SYNCED_FILE, SYNCED_TEMP_FILE, &text)
-                .map_err(io_error("saving the last synced batch number"))?;
+                .map_err(io_error_mapper("saving the last synced batch number"))?;
             *recorded = batch_number;
         }
         Ok(())
@@ -153,7 +153,7 @@ impl DataDirectory {
 
     /// Checks that the database has not lost synced data, by comparing the number of its last batch,
     /// `batch_number`, with the number in the `SYNCED` file.
-    pub(super) fn check_not_rolled_back(&self, batch_number: u64) -> Result<(), StoreError> {
+    pub(super) fn check_no_synced_batches_lost(&self, batch_number: u64) -> Result<(), StoreError> {
         let corrupt = |detail| StoreError::Corrupt {
             place: self.current_database_path().display().to_string(),
             detail,
@@ -161,7 +161,7 @@ impl DataDirectory {
         let text = match fs::read_to_string(self.path.join(SYNCED_FILE)) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(io_error("reading the last synced batch number")(error)),
+            Err(error) => return Err(io_error_mapper("reading the last synced batch number")(error)),
         };
         match text.trim().parse::<u64>() {
             Ok(synced) if synced <= batch_number => Ok(()),
@@ -176,9 +176,9 @@ impl DataDirectory {
     /// Removes all databases except the current one.
     pub(super) fn remove_stale_databases(&self) -> Result<(), StoreError> {
         let current = self.current_database_path();
-        for entry in fs::read_dir(&self.path).map_err(io_error("listing the data directory"))? {
-            let entry = entry.map_err(io_error("listing the data directory"))?;
-            let is_database = entry.file_name().to_string_lossy().starts_with(DATABASE_PREFIX);
+        for entry in fs::read_dir(&self.path).map_err(io_error_mapper("listing the data directory"))? {
+            let entry = entry.map_err(io_error_mapper("listing the data directory"))?;
+            let is_database = entry.file_name().to_string_lossy().starts_with(DATABASE_DIRECTORY_PREFIX);
             if is_database && entry.path() != current {
                 remove_directory(&entry.path())?;
             }
@@ -188,26 +188,26 @@ impl DataDirectory {
 
     /// Returns the available space on the file system, in bytes.
     pub(super) fn free_bytes(&self) -> Result<u64, StoreError> {
-        fs4::available_space(&self.path).map_err(io_error("checking free disk space"))
+        fs4::available_space(&self.path).map_err(io_error_mapper("checking free disk space"))
     }
 
     /// Returns the total size of all files in the directory, in bytes.
     pub(super) fn total_bytes(&self) -> Result<u64, StoreError> {
-        directory_bytes(&self.path).map_err(io_error("measuring the data directory"))
+        directory_bytes(&self.path).map_err(io_error_mapper("measuring the data directory"))
     }
 
     fn database_path(&self, number: u32) -> PathBuf {
-        self.path.join(format!("{DATABASE_PREFIX}{number:08}"))
+        self.path.join(format!("{DATABASE_DIRECTORY_PREFIX}{number:08}"))
     }
 }
 
 fn acquire_directory_lock(path: &Path) -> Result<File, StoreError> {
     let file = File::options().create(true).truncate(false).write(true).open(path.join(LOCK_FILE));
-    let file = file.map_err(io_error("opening the lock file"))?;
+    let file = file.map_err(io_error_mapper("opening the lock file"))?;
     let mut locked = file.try_lock();
     for _ in 0..LOCK_RETRIES_MAX {
         let Err(TryLockError::WouldBlock) = locked else { break };
-        thread::sleep(Duration::from_millis(LOCK_RETRY_MS));
+        thread::sleep(Duration::from_millis(LOCK_RETRY_DELAY_MS));
         locked = file.try_lock();
     }
     match locked {
@@ -218,7 +218,7 @@ fn acquire_directory_lock(path: &Path) -> Result<File, StoreError> {
                 path.display()
             ),
         }),
-        Err(TryLockError::Error(error)) => Err(io_error("locking the data directory")(error)),
+        Err(TryLockError::Error(error)) => Err(io_error_mapper("locking the data directory")(error)),
     }
 }
 
@@ -228,8 +228,8 @@ fn check_no_unrelated_files(path: &Path) -> Result<(), StoreError> {
     if path.join(CURRENT_FILE).exists() {
         return Ok(());
     }
-    for entry in fs::read_dir(path).map_err(io_error("listing the data directory"))? {
-        let name = entry.map_err(io_error("listing the data directory"))?.file_name();
+    for entry in fs::read_dir(path).map_err(io_error_mapper("listing the data directory"))? {
+        let name = entry.map_err(io_error_mapper("listing the data directory"))?.file_name();
         if name != LOCK_FILE && name != CURRENT_TEMP_FILE {
             let detail = format!(
                 "{} contains {name:?} but no {CURRENT_FILE} file, so it is not a Sojourn data directory; use an \
@@ -246,18 +246,18 @@ fn read_current_file(path: &Path) -> Result<Option<(&'static str, u32)>, StoreEr
     let text = match fs::read_to_string(path.join(CURRENT_FILE)) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_error("reading the name of the current database")(error)),
+        Err(error) => return Err(io_error_mapper("reading the name of the current database")(error)),
     };
     let mut lines = text.lines();
     let format_line = lines.next().unwrap_or_default();
-    let Some(format) = SUPPORTED_FORMATS.into_iter().find(|format| *format == format_line) else {
+    let Some(format) = SUPPORTED_FORMAT_LINES.into_iter().find(|format| *format == format_line) else {
         let detail = format!(
-            "{} specifies the unsupported format {format_line:?}; supported formats: {SUPPORTED_FORMATS:?}",
+            "{} specifies the unsupported format {format_line:?}; supported formats: {SUPPORTED_FORMAT_LINES:?}",
             path.join(CURRENT_FILE).display()
         );
         return Err(StoreError::Unusable { detail });
     };
-    let number = lines.next().and_then(|name| name.strip_prefix(DATABASE_PREFIX)?.parse().ok());
+    let number = lines.next().and_then(|name| name.strip_prefix(DATABASE_DIRECTORY_PREFIX)?.parse().ok());
     number.map(|number| Some((format, number))).ok_or_else(|| StoreError::Corrupt {
         place: path.join(CURRENT_FILE).display().to_string(),
         detail: "it does not name a database".to_owned(),
@@ -265,10 +265,10 @@ fn read_current_file(path: &Path) -> Result<Option<(&'static str, u32)>, StoreEr
 }
 
 fn write_current_file(path: &Path, number: u32) -> Result<(), StoreError> {
-    let [.., format] = SUPPORTED_FORMATS;
-    let text = format!("{format}\n{DATABASE_PREFIX}{number:08}\n");
+    let [.., format] = SUPPORTED_FORMAT_LINES;
+    let text = format!("{format}\n{DATABASE_DIRECTORY_PREFIX}{number:08}\n");
     replace_file_atomically(path, CURRENT_FILE, CURRENT_TEMP_FILE, &text)
-        .map_err(io_error("saving the name of the current database"))
+        .map_err(io_error_mapper("saving the name of the current database"))
 }
 
 /// Replaces a file atomically and durably, by writing a temporary file and renaming it.
@@ -283,7 +283,9 @@ fn replace_file_atomically(directory: &Path, name: &str, temp_name: &str, text: 
 /// Removes a directory and its contents. Does nothing if the directory does not exist.
 pub(super) fn remove_directory(path: &Path) -> Result<(), StoreError> {
     match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(io_error("removing an old database")(error)),
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            Err(io_error_mapper("removing an old database")(error))
+        }
         _ => Ok(()),
     }
 }

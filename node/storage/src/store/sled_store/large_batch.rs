@@ -15,7 +15,7 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-use super::super::files::{io_error, sync_directory};
+use super::super::files::{io_error_mapper, sync_directory};
 use super::super::{Batch, Change, StoreError, Tree};
 
 /// The size above which a batch is applied in chunks, in bytes.
@@ -44,11 +44,11 @@ pub(super) const LEGACY_JOURNAL_FORMAT: JournalFormat =
     JournalFormat { file_name: "BATCH", chunk_bytes: 1 << 20 };
 
 /// Returns whether `batch` is large enough to be applied in chunks.
-pub(super) fn is_large(batch: &Batch) -> bool {
-    batch.changes.iter().map(change_bytes).sum::<usize>() > LARGE_BATCH_THRESHOLD_BYTES
+pub(super) fn is_large_batch(batch: &Batch) -> bool {
+    batch.changes.iter().map(change_size_bytes).sum::<usize>() > LARGE_BATCH_THRESHOLD_BYTES
 }
 
-fn change_bytes((_, key, value): &Change) -> usize {
+fn change_size_bytes((_, key, value): &Change) -> usize {
     key.len() + value.as_ref().map_or(0, Vec::len)
 }
 
@@ -60,7 +60,7 @@ pub(super) fn split_into_chunks(batch: Batch, format: JournalFormat) -> impl Ite
         let mut chunk_bytes = 0;
         while chunk_bytes < format.chunk_bytes {
             let Some(change) = changes.next() else { break };
-            chunk_bytes += change_bytes(&change);
+            chunk_bytes += change_size_bytes(&change);
             chunk.changes.push(change);
         }
         (!chunk.changes.is_empty()).then_some(chunk)
@@ -70,7 +70,7 @@ pub(super) fn split_into_chunks(batch: Batch, format: JournalFormat) -> impl Ite
 /// Writes `batch` to a journal file and syncs it. The file must be kept until the whole batch is applied and
 /// synced.
 pub(super) fn save_journal(path: &Path, previous_batch_number: u64, batch: &Batch) -> Result<(), StoreError> {
-    write_journal_file(path, previous_batch_number, batch).map_err(io_error("saving a large batch"))
+    write_journal_file(path, previous_batch_number, batch).map_err(io_error_mapper("saving a large batch"))
 }
 
 fn write_journal_file(path: &Path, previous_batch_number: u64, batch: &Batch) -> std::io::Result<()> {
@@ -83,11 +83,11 @@ fn write_journal_file(path: &Path, previous_batch_number: u64, batch: &Batch) ->
     put(&previous_batch_number.to_be_bytes())?;
     for (tree, key, value) in &batch.changes {
         put(&[*tree as u8])?;
-        put(&length_prefix(key))?;
+        put(&encode_length_prefix(key))?;
         put(key)?;
         put(&[u8::from(value.is_some())])?;
         let value = value.as_deref().unwrap_or_default();
-        put(&length_prefix(value))?;
+        put(&encode_length_prefix(value))?;
         put(value)?;
     }
     let hash = hasher.digest128();
@@ -96,7 +96,7 @@ fn write_journal_file(path: &Path, previous_batch_number: u64, batch: &Batch) ->
     path.parent().map_or(Ok(()), sync_directory)
 }
 
-fn length_prefix(bytes: &[u8]) -> [u8; 4] {
+fn encode_length_prefix(bytes: &[u8]) -> [u8; 4] {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes()
 }
 
@@ -106,7 +106,7 @@ pub(super) fn load_journal(path: &Path) -> Result<Option<(u64, Batch)>, StoreErr
     match fs::read(path) {
         Ok(file) => Ok(decode_journal(&file)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(io_error("reading a large batch")(error)),
+        Err(error) => Err(io_error_mapper("reading a large batch")(error)),
     }
 }
 
@@ -125,7 +125,9 @@ pub(super) fn into_disk_failure(error: StoreError) -> StoreError {
 /// Removes the journal file once its batch is fully applied and synced.
 pub(super) fn remove_journal(path: &Path) -> Result<(), StoreError> {
     match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(io_error("removing a large batch")(error)),
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            Err(io_error_mapper("removing a large batch")(error))
+        }
         _ => Ok(()),
     }
 }
@@ -139,7 +141,7 @@ fn decode_journal(file: &[u8]) -> Option<(u64, Batch)> {
     let mut batch = Batch::default();
     while !rest.is_empty() {
         let [tree] = read_bytes(&mut rest, 1)? else { return None };
-        let tree = Tree::ALL.into_iter().find(|it| *it as u8 == *tree)?;
+        let tree = Tree::ALL_TREES.into_iter().find(|it| *it as u8 == *tree)?;
         let key = read_length_prefixed(&mut rest)?.to_vec();
         let has_value = read_bytes(&mut rest, 1)? == [1];
         let value = read_length_prefixed(&mut rest)?;
@@ -172,11 +174,13 @@ mod tests {
             batch.put(Tree::Records, number.to_be_bytes(), vec![number as u8; 1_000]);
         }
         batch.remove(Tree::Partitions, b"gone".as_slice());
-        assert!(is_large(&batch) && load_journal(&path).unwrap().is_none());
+        assert!(is_large_batch(&batch) && load_journal(&path).unwrap().is_none());
         save_journal(&path, 17, &batch).unwrap();
         let (after, read) = load_journal(&path).unwrap().unwrap();
         assert!(after == 17 && read.changes == batch.changes);
-        assert!(split_into_chunks(batch.clone(), CURRENT_JOURNAL_FORMAT).all(|piece| !is_large(&piece)));
+        assert!(
+            split_into_chunks(batch.clone(), CURRENT_JOURNAL_FORMAT).all(|piece| !is_large_batch(&piece))
+        );
         let pieces: Vec<Batch> = split_into_chunks(batch.clone(), LEGACY_JOURNAL_FORMAT).collect();
         assert_eq!(pieces.len(), 4);
         assert!(pieces.into_iter().flat_map(|piece| piece.changes).eq(batch.changes));

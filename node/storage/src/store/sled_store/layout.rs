@@ -17,32 +17,32 @@ use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::super::{Batch, Entry, StoreError, Tree};
-use super::database::{Database, SEGMENT_BYTES};
+use super::database::{SLED_SEGMENT_BYTES, SledDatabase};
 
 /// The maximum size of a value in one sled entry, in bytes. Larger values are split into chunks of this size.
-pub(super) const CHUNK_BYTES: usize = SEGMENT_BYTES / 4 / 32;
+pub(super) const VALUE_CHUNK_BYTES: usize = SLED_SEGMENT_BYTES / 4 / 32;
 const INLINE_VALUE_TAG: u8 = 0;
 const CHUNKED_VALUE_TAG: u8 = 1;
 const CHUNK_KEY_FLAG: u8 = 0x80;
 /// An upper bound that sorts after every sled key.
 pub(super) const KEY_UPPER_BOUND: [u8; 1] = [0xff];
 
-const BATCH_NUMBER_KEY: [u8; 1] = [0];
+const LAST_BATCH_NUMBER_KEY: [u8; 1] = [0];
 
 /// A store batch, translated into changes to sled entries.
 #[derive(Default)]
-pub(super) struct WritePlan {
+pub(super) struct SledWritePlan {
     /// The change to each affected entry, by sled key.
-    pub(super) changes: BTreeMap<Vec<u8>, EntryChange>,
+    pub(super) changes_by_sled_key: BTreeMap<Vec<u8>, SledEntryChange>,
 }
 
 /// The change to one sled entry.
 #[derive(Default)]
-pub(super) struct EntryChange {
+pub(super) struct SledEntryChange {
     /// The size in bytes of the entry's key and value before the change, or 0 if the entry did not exist.
     pub(super) bytes_before: u64,
     /// The new value, or `None` to remove the entry.
-    pub(super) value: Option<Vec<u8>>,
+    pub(super) new_value: Option<Vec<u8>>,
 }
 
 /// The header of a value that is split into chunks.
@@ -54,16 +54,16 @@ struct ChunkedValueHeader {
 
 /// Translates `batch` into changes to sled entries. The result depends on the entries that the batch
 /// replaces, so no other write may run until it is applied.
-pub(super) fn plan_batch(
-    database: &Database,
+pub(super) fn plan_sled_writes(
+    database: &SledDatabase,
     batch: Batch,
     batch_number: u64,
-) -> Result<WritePlan, StoreError> {
+) -> Result<SledWritePlan, StoreError> {
     let mut final_values = BTreeMap::new();
     for (tree, key, value) in batch.changes {
         final_values.insert((tree, key), value);
     }
-    let mut plan = WritePlan::default();
+    let mut plan = SledWritePlan::default();
     plan.put_batch_number(batch_number);
     for ((tree, key), value) in final_values {
         // Remove the old value's chunks first, because the new value may have fewer chunks or none.
@@ -76,8 +76,8 @@ pub(super) fn plan_batch(
 }
 
 /// Returns the number of the last applied batch, or 0 if there is none. Numbers start at 1.
-pub(super) fn read_batch_number(database: &Database) -> Result<u64, StoreError> {
-    let Some(value) = database.get(&BATCH_NUMBER_KEY)? else { return Ok(0) };
+pub(super) fn read_last_batch_number(database: &SledDatabase) -> Result<u64, StoreError> {
+    let Some(value) = database.get(&LAST_BATCH_NUMBER_KEY)? else { return Ok(0) };
     value.as_ref().try_into().map(u64::from_be_bytes).map_err(|_| StoreError::Corrupt {
         place: "the last batch number".to_owned(),
         detail: "not a number".to_owned(),
@@ -86,8 +86,8 @@ pub(super) fn read_batch_number(database: &Database) -> Result<u64, StoreError> 
 
 /// Reads the value of `key`. Returns `Some(None)` if the key does not exist. Returns `None` if the value is
 /// stored in several chunks that do not match, which can happen during a concurrent write.
-pub(super) fn get(
-    database: &Database,
+pub(super) fn read_value(
+    database: &SledDatabase,
     tree: Tree,
     key: &[u8],
 ) -> Result<Option<Option<Vec<u8>>>, StoreError> {
@@ -99,8 +99,8 @@ pub(super) fn get(
 
 /// Returns up to `items_max` entries with `from <= key < to`. Returns `None` if a value is stored in several
 /// chunks that do not match, which can happen during a concurrent write.
-pub(super) fn scan(
-    database: &Database,
+pub(super) fn scan_entries(
+    database: &SledDatabase,
     tree: Tree,
     from: &[u8],
     to: &[u8],
@@ -121,7 +121,7 @@ pub(super) fn scan(
 
 /// Returns up to `items_max` keys of `tree` with `from <= key < to`, in ascending order.
 pub(super) fn scan_keys(
-    database: &Database,
+    database: &SledDatabase,
     tree: Tree,
     from: &[u8],
     to: &[u8],
@@ -133,8 +133,8 @@ pub(super) fn scan_keys(
 
 /// Returns the last entry with `key < to`, or `Some(None)` if there is none. Returns `None` if its value is
 /// stored in several chunks that do not match, which can happen during a concurrent write.
-pub(super) fn last_before(
-    database: &Database,
+pub(super) fn last_entry_before(
+    database: &SledDatabase,
     tree: Tree,
     to: &[u8],
 ) -> Result<Option<Option<Entry>>, StoreError> {
@@ -152,56 +152,62 @@ pub(super) fn inconsistent_chunks_error(tree: Tree) -> StoreError {
     corruption_error(tree, "the chunks of a value are inconsistent")
 }
 
-impl WritePlan {
+impl SledWritePlan {
     /// Returns each sled key with its new value, or with `None` for a removal.
-    pub(super) fn writes(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        self.changes.iter().map(|(key, change)| (key.as_slice(), change.value.as_deref()))
+    pub(super) fn sled_writes(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        self.changes_by_sled_key.iter().map(|(key, change)| (key.as_slice(), change.new_value.as_deref()))
     }
 
     fn put_batch_number(&mut self, number: u64) {
         let value = number.to_be_bytes().to_vec();
-        let bytes_before = if number > 1 { entry_bytes(&BATCH_NUMBER_KEY, value.len()) } else { 0 };
-        self.changes.insert(BATCH_NUMBER_KEY.to_vec(), EntryChange { bytes_before, value: Some(value) });
+        let bytes_before = if number > 1 { entry_bytes(&LAST_BATCH_NUMBER_KEY, value.len()) } else { 0 };
+        self.changes_by_sled_key
+            .insert(LAST_BATCH_NUMBER_KEY.to_vec(), SledEntryChange { bytes_before, new_value: Some(value) });
     }
 
-    fn remove_old_value(&mut self, database: &Database, tree: Tree, key: &[u8]) -> Result<(), StoreError> {
+    fn remove_old_value(
+        &mut self,
+        database: &SledDatabase,
+        tree: Tree,
+        key: &[u8],
+    ) -> Result<(), StoreError> {
         let head_key = main_entry_key(tree, key);
         let Some(head) = database.get(&head_key)? else { return Ok(()) };
         if let Some(header) = ChunkedValueHeader::decode(tree, &head)? {
             for chunk_index in 0..header.chunk_count {
                 let piece_key = chunk_key(tree, key, chunk_index);
                 let bytes_before = entry_bytes(&piece_key, header.chunk_len(chunk_index));
-                self.changes.insert(piece_key, EntryChange { bytes_before, value: None });
+                self.changes_by_sled_key.insert(piece_key, SledEntryChange { bytes_before, new_value: None });
             }
         }
         let bytes_before = entry_bytes(&head_key, head.len());
-        self.changes.insert(head_key, EntryChange { bytes_before, value: None });
+        self.changes_by_sled_key.insert(head_key, SledEntryChange { bytes_before, new_value: None });
         Ok(())
     }
 
     fn put_new_value(&mut self, tree: Tree, key: &[u8], mut value: Vec<u8>) {
         let head_key = main_entry_key(tree, key);
-        if value.len() < CHUNK_BYTES {
+        if value.len() < VALUE_CHUNK_BYTES {
             value.insert(0, INLINE_VALUE_TAG);
-            self.changes.entry(head_key).or_default().value = Some(value);
+            self.changes_by_sled_key.entry(head_key).or_default().new_value = Some(value);
             return;
         }
         let mut chunk_count = 0;
-        for chunk in value.chunks(CHUNK_BYTES) {
+        for chunk in value.chunks(VALUE_CHUNK_BYTES) {
             let piece_key = chunk_key(tree, key, chunk_count);
-            self.changes.entry(piece_key).or_default().value = Some(chunk.to_vec());
+            self.changes_by_sled_key.entry(piece_key).or_default().new_value = Some(chunk.to_vec());
             chunk_count += 1;
         }
         let header =
             ChunkedValueHeader { chunk_count, value_len: value.len() as u64, checksum: xxh3_128(&value) };
-        self.changes.entry(head_key).or_default().value = Some(header.encode());
+        self.changes_by_sled_key.entry(head_key).or_default().new_value = Some(header.encode());
     }
 }
 
-impl EntryChange {
+impl SledEntryChange {
     /// Returns the size in bytes of the entry's key and value after the change, or 0 if the entry is removed.
     pub(super) fn bytes_after(&self, key: &[u8]) -> u64 {
-        self.value.as_ref().map_or(0, |value| entry_bytes(key, value.len()))
+        self.new_value.as_ref().map_or(0, |value| entry_bytes(key, value.len()))
     }
 }
 
@@ -240,15 +246,15 @@ impl ChunkedValueHeader {
     }
 
     fn chunk_len(&self, chunk_index: u32) -> usize {
-        let before = u64::from(chunk_index) * CHUNK_BYTES as u64;
-        self.value_len.saturating_sub(before).min(CHUNK_BYTES as u64) as usize
+        let before = u64::from(chunk_index) * VALUE_CHUNK_BYTES as u64;
+        self.value_len.saturating_sub(before).min(VALUE_CHUNK_BYTES as u64) as usize
     }
 }
 
 /// Returns the store value for `key`. `head` is the sled value under that key, which contains either the
 /// value itself or a header for its chunks. Returns `None` if the chunks do not match the header.
 fn assemble_value(
-    database: &Database,
+    database: &SledDatabase,
     tree: Tree,
     key: &[u8],
     head: &[u8],

@@ -3,7 +3,7 @@
 use super::super::keys::BlockKey;
 use super::super::log_files::LogFiles;
 use super::super::{Batch, Store, StoreError, Tree};
-use super::database::Database;
+use super::database::SledDatabase;
 use super::directory::{DataDirectory, remove_directory};
 use super::{SledStore, layout};
 
@@ -15,8 +15,11 @@ const BLOCKS_PER_BATCH: usize = 64;
 ///
 /// The database keeps its copy until [`SledStore::remove_migrated_log_blocks`] runs. After a crash, one
 /// complete log therefore remains, and the `CURRENT` file says which one.
-pub(super) fn open_log(directory: &DataDirectory, database: &Database) -> Result<LogFiles, StoreError> {
-    if !directory.has_log_in_database() {
+pub(super) fn open_or_migrate_log_files(
+    directory: &DataDirectory,
+    database: &SledDatabase,
+) -> Result<LogFiles, StoreError> {
+    if !directory.needs_log_migration() {
         return LogFiles::open(&directory.log_path());
     }
     // Discard whatever an interrupted migration left behind.
@@ -24,12 +27,12 @@ pub(super) fn open_log(directory: &DataDirectory, database: &Database) -> Result
     let log = LogFiles::open(&directory.log_path())?;
     let mut from = Vec::new();
     loop {
-        let keys = layout::scan_keys(database, Tree::Log, &from, &BlockKey::end(), BLOCKS_PER_BATCH)?;
+        let keys = layout::scan_keys(database, Tree::Log, &from, &BlockKey::upper_bound(), BLOCKS_PER_BATCH)?;
         let Some(last) = keys.last() else { break };
         from = [last.as_slice(), &[0]].concat();
         let mut batch = Batch::default();
         for key in keys {
-            match layout::get(database, Tree::Log, &key)? {
+            match layout::read_value(database, Tree::Log, &key)? {
                 Some(Some(block)) => batch.put(Tree::Log, key, block),
                 // Peers have this block's entries, so it can be dropped, as at any other startup.
                 _ => sojourn_base::warn!("skipping a corrupt log block"),
@@ -45,10 +48,15 @@ pub(super) fn open_log(directory: &DataDirectory, database: &Database) -> Result
 impl SledStore {
     /// Removes the replication log's old blocks from the database, after they have been copied to the log
     /// files.
-    pub(super) fn remove_migrated_blocks(&self) -> Result<(), StoreError> {
+    pub(super) fn remove_migrated_log_blocks(&self) -> Result<(), StoreError> {
         loop {
-            let keys =
-                layout::scan_keys(&self.database.read(), Tree::Log, &[], &BlockKey::end(), BLOCKS_PER_BATCH)?;
+            let keys = layout::scan_keys(
+                &self.database.read(),
+                Tree::Log,
+                &[],
+                &BlockKey::upper_bound(),
+                BLOCKS_PER_BATCH,
+            )?;
             if keys.is_empty() {
                 return Ok(());
             }

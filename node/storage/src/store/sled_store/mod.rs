@@ -24,16 +24,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-use compaction::{ActiveCompaction, CompactionResult};
+use compaction::{ActiveCompaction, CompactionSizes};
 pub use compaction::{MaintenanceProgress, should_compact};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use self::compaction::Progress;
-use database::Database;
+use database::SledDatabase;
 use directory::DataDirectory;
-use layout::WritePlan;
+use layout::SledWritePlan;
 use usage::LiveByteCounter;
 
 use super::log_files::LogFiles;
@@ -42,8 +42,8 @@ use super::{Batch, Entry, Store, StoreConfig, StoreError, Tree};
 /// The number of syncs after startup that each update the `SYNCED` file. That file records the last synced
 /// batch, so that lost data can be detected. Later, only one sync in `SYNCS_PER_SYNCED_FILE_UPDATE` updates
 /// it.
-const SYNC_MARKER_INITIAL_SYNCS: u64 = 8;
-const SYNC_MARKER_INTERVAL: u64 = 256;
+const INITIAL_SYNCS_UPDATING_SYNCED_FILE: u64 = 8;
+const SYNCS_PER_SYNCED_FILE_UPDATE: u64 = 256;
 
 /// A persistent store in one data directory, based on sled.
 ///
@@ -54,14 +54,14 @@ pub struct SledStore {
     config: StoreConfig,
     // Lock order: `maintenance_lock`, `writer_state`, `database`.
     maintenance_lock: Mutex<()>,
-    writer: Mutex<WriterState>,
-    database: RwLock<Database>,
-    first_failure: Mutex<Option<StoreError>>,
-    compactions: AtomicU64,
+    writer_state: Mutex<WriterState>,
+    database: RwLock<SledDatabase>,
+    first_write_error: Mutex<Option<StoreError>>,
+    compaction_count: AtomicU64,
     /// The sequence number of the last batch that was applied to the database.
     last_batch_number: AtomicU64,
     sync_count: AtomicU64,
-    log: LogFiles,
+    log_files: LogFiles,
     // This field is dropped last, so that the directory stays locked until the database is closed.
     directory: DataDirectory,
 }
@@ -69,9 +69,9 @@ pub struct SledStore {
 /// The compaction state that every write must keep up to date. Its mutex also serializes writes.
 #[derive(Default)]
 struct WriterState {
-    live_bytes: LiveByteCounter,
+    live_byte_counter: LiveByteCounter,
     active_compaction: Option<ActiveCompaction>,
-    last_compaction: CompactionResult,
+    last_compaction_sizes: CompactionSizes,
     /// The total size of the current keys and values when the need for a compaction was last checked, in
     /// bytes.
     live_bytes_at_last_check: u64,
@@ -99,39 +99,42 @@ impl SledStore {
     pub fn open(path: impl AsRef<Path>, config: StoreConfig) -> Result<Arc<Self>, StoreError> {
         config.validate()?;
         let directory = DataDirectory::open(path.as_ref())?;
-        let database = Database::open(&directory.current_database_path(), config.cache_bytes)?;
-        let batch_number = layout::read_batch_number(&database)?;
+        let database = SledDatabase::open(&directory.current_database_path(), config.cache_bytes)?;
+        let batch_number = layout::read_last_batch_number(&database)?;
         // Check before deleting anything, so that a database that sled has rolled back is rejected with its
         // directory intact.
-        directory.check_not_rolled_back(batch_number)?;
+        directory.check_no_synced_batches_lost(batch_number)?;
         directory.remove_stale_databases()?;
-        let log = log_migration::open_log(&directory, &database)?;
+        let log_files = log_migration::open_or_migrate_log_files(&directory, &database)?;
         let store = Arc::new(Self {
             config,
             maintenance_lock: Mutex::new(()),
-            writer: Mutex::default(),
+            writer_state: Mutex::default(),
             database: RwLock::new(database),
-            first_failure: Mutex::new(None),
-            compactions: AtomicU64::new(0),
+            first_write_error: Mutex::new(None),
+            compaction_count: AtomicU64::new(0),
             last_batch_number: AtomicU64::new(batch_number),
             sync_count: AtomicU64::new(0),
-            log,
+            log_files,
             directory,
         });
         store.recover_large_batch(large_batch::LEGACY_JOURNAL_FORMAT)?;
         store.recover_large_batch(large_batch::CURRENT_JOURNAL_FORMAT)?;
-        store.remove_migrated_blocks()?;
+        store.remove_migrated_log_blocks()?;
         Ok(store)
     }
 
     /// Returns the store's disk usage, for metrics and status reports.
     pub fn usage(&self) -> Result<StoreUsage, StoreError> {
         let disk_bytes = self.disk_bytes()?;
-        let writer = self.writer.lock();
+        let writer = self.writer_state.lock();
         Ok(StoreUsage {
             disk_bytes,
-            live_bytes: writer.live_bytes.total().map(|bytes| bytes + self.log.total_bytes()),
-            compactions: self.compactions.load(Ordering::Relaxed),
+            live_bytes: writer
+                .live_byte_counter
+                .total_bytes()
+                .map(|bytes| bytes + self.log_files.total_bytes()),
+            compactions: self.compaction_count.load(Ordering::Relaxed),
             compacting: writer.active_compaction.is_some(),
         })
     }
@@ -139,28 +142,28 @@ impl SledStore {
     /// Returns the disk space used by the database and by any copy that a compaction is creating, in bytes.
     /// It excludes the log.
     fn database_bytes(&self) -> Result<u64, StoreError> {
-        Ok(self.disk_bytes()?.saturating_sub(self.log.total_bytes()))
+        Ok(self.disk_bytes()?.saturating_sub(self.log_files.total_bytes()))
     }
 
     fn apply_to_database(&self, batch: Batch) -> Result<(), StoreError> {
-        let mut writer = self.writer.lock();
-        self.check_not_failed()?;
-        if !large_batch::is_large(&batch) {
+        let mut writer = self.writer_state.lock();
+        self.check_no_earlier_write_error()?;
+        if !large_batch::is_large_batch(&batch) {
             return self.apply_as_one_batch(&mut writer, batch);
         }
         let previous_batch_number = self.last_batch_number.load(Ordering::Acquire);
         let format = large_batch::CURRENT_JOURNAL_FORMAT;
-        self.poison_on_error(large_batch::save_journal(
+        self.mark_failed_on_error(large_batch::save_journal(
             &self.directory.journal_path(format),
             previous_batch_number,
             &batch,
         ))?;
-        self.apply_chunks(&mut writer, format, large_batch::split_into_chunks(batch, format))
+        self.apply_large_batch_chunks(&mut writer, format, large_batch::split_into_chunks(batch, format))
     }
 
     /// Applies the chunks of a large batch that is already saved in a journal file. Then syncs the database
     /// and removes the journal file.
-    fn apply_chunks(
+    fn apply_large_batch_chunks(
         &self,
         writer: &mut WriterState,
         format: large_batch::JournalFormat,
@@ -169,15 +172,15 @@ impl SledStore {
         let applied = chunks.try_for_each(|piece| self.apply_as_one_batch(writer, piece));
         // Recovery uses the batch number to determine which chunks are missing. No other batch may therefore
         // follow a failed chunk, even if only a read failed.
-        self.poison_on_error(applied.map_err(large_batch::into_disk_failure))?;
-        self.poison_on_error(self.database.read().sync())?;
-        self.poison_on_error(large_batch::remove_journal(&self.directory.journal_path(format)))
+        self.mark_failed_on_error(applied.map_err(large_batch::into_disk_failure))?;
+        self.mark_failed_on_error(self.database.read().sync())?;
+        self.mark_failed_on_error(large_batch::remove_journal(&self.directory.journal_path(format)))
     }
 
     /// Finishes applying a large batch that a crash interrupted, if there is one.
     fn recover_large_batch(&self, format: large_batch::JournalFormat) -> Result<(), StoreError> {
         let path = self.directory.journal_path(format);
-        let mut writer = self.writer.lock();
+        let mut writer = self.writer_state.lock();
         let missing = large_batch::load_journal(&path)?.and_then(|(previous_batch_number, batch)| {
             // Each chunk has its own batch number, so the last number shows how many chunks were applied.
             let applied =
@@ -188,7 +191,7 @@ impl SledStore {
             )
         });
         match missing {
-            Some(pieces) => self.apply_chunks(&mut writer, format, pieces),
+            Some(pieces) => self.apply_large_batch_chunks(&mut writer, format, pieces),
             None => large_batch::remove_journal(&path),
         }
     }
@@ -196,23 +199,23 @@ impl SledStore {
     fn apply_as_one_batch(&self, writer: &mut WriterState, batch: Batch) -> Result<(), StoreError> {
         let current = self.database.read();
         let number = self.last_batch_number.load(Ordering::Acquire) + 1;
-        let plan = layout::plan_batch(&current, batch, number)?;
-        writer.mirror_to_compaction(&plan);
-        self.poison_on_error(current.apply(plan.writes()))?;
+        let plan = layout::plan_sled_writes(&current, batch, number)?;
+        writer.mirror_batch_to_compaction(&plan);
+        self.mark_failed_on_error(current.apply(plan.sled_writes()))?;
         self.last_batch_number.store(number, Ordering::Release);
-        writer.live_bytes.apply_plan(&plan);
+        writer.live_byte_counter.account_for_batch(&plan);
         Ok(())
     }
 
-    fn check_not_failed(&self) -> Result<(), StoreError> {
-        self.first_failure.lock().clone().map_or(Ok(()), Err)
+    fn check_no_earlier_write_error(&self) -> Result<(), StoreError> {
+        self.first_write_error.lock().clone().map_or(Ok(()), Err)
     }
 
     /// Returns `result` unchanged. If it is an error, also marks the store as failed, so that all later
     /// writes and syncs fail.
-    fn poison_on_error<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+    fn mark_failed_on_error<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &result {
-            self.first_failure.lock().get_or_insert_with(|| error.clone());
+            self.first_write_error.lock().get_or_insert_with(|| error.clone());
         }
         result
     }
@@ -221,66 +224,67 @@ impl SledStore {
 impl Store for SledStore {
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         if tree == Tree::Log {
-            return self.log.get(key);
+            return self.log_files.get(key);
         }
-        if let Some(found) = layout::get(&self.database.read(), tree, key)? {
+        if let Some(found) = layout::read_value(&self.database.read(), tree, key)? {
             return Ok(found);
         }
         // A concurrent write changed the chunks of a large value during the read. Retry while holding the
         // writer lock.
-        let _writer = self.writer.lock();
-        layout::get(&self.database.read(), tree, key)?.ok_or_else(|| layout::inconsistent_chunks_error(tree))
+        let _writer = self.writer_state.lock();
+        layout::read_value(&self.database.read(), tree, key)?
+            .ok_or_else(|| layout::inconsistent_chunks_error(tree))
     }
 
     fn apply(&self, batch: Batch) -> Result<(), StoreError> {
         if !batch.is_log_batch()? {
             return self.apply_to_database(batch);
         }
-        self.check_not_failed()?;
-        self.poison_on_error(self.log.apply(batch))
+        self.check_no_earlier_write_error()?;
+        self.mark_failed_on_error(self.log_files.apply(batch))
     }
 
     fn scan(&self, tree: Tree, from: &[u8], to: &[u8], items_max: usize) -> Result<Vec<Entry>, StoreError> {
         if tree == Tree::Log {
-            return self.log.scan(from, to, items_max);
+            return self.log_files.scan(from, to, items_max);
         }
-        if let Some(found) = layout::scan(&self.database.read(), tree, from, to, items_max)? {
+        if let Some(found) = layout::scan_entries(&self.database.read(), tree, from, to, items_max)? {
             return Ok(found);
         }
-        let _writer = self.writer.lock();
-        layout::scan(&self.database.read(), tree, from, to, items_max)?
+        let _writer = self.writer_state.lock();
+        layout::scan_entries(&self.database.read(), tree, from, to, items_max)?
             .ok_or_else(|| layout::inconsistent_chunks_error(tree))
     }
 
     fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError> {
         if tree == Tree::Log {
-            return self.log.last_before(to);
+            return self.log_files.last_before(to);
         }
-        if let Some(found) = layout::last_before(&self.database.read(), tree, to)? {
+        if let Some(found) = layout::last_entry_before(&self.database.read(), tree, to)? {
             return Ok(found);
         }
-        let _writer = self.writer.lock();
-        layout::last_before(&self.database.read(), tree, to)?
+        let _writer = self.writer_state.lock();
+        layout::last_entry_before(&self.database.read(), tree, to)?
             .ok_or_else(|| layout::inconsistent_chunks_error(tree))
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.check_not_failed()?;
+        self.check_no_earlier_write_error()?;
         // Read the batch number before syncing, because a batch that is applied concurrently may not be
         // covered by this sync.
         let applied = self.last_batch_number.load(Ordering::Acquire);
-        self.poison_on_error(self.database.read().sync())?;
+        self.mark_failed_on_error(self.database.read().sync())?;
         // The initial syncs cover what a node writes at startup, such as its incarnation.
         let syncs = self.sync_count.fetch_add(1, Ordering::Relaxed) + 1;
-        if syncs <= SYNC_MARKER_INITIAL_SYNCS || syncs.is_multiple_of(SYNC_MARKER_INTERVAL) {
-            self.poison_on_error(self.directory.record_synced_batch(applied))?;
+        if syncs <= INITIAL_SYNCS_UPDATING_SYNCED_FILE || syncs.is_multiple_of(SYNCS_PER_SYNCED_FILE_UPDATE) {
+            self.mark_failed_on_error(self.directory.record_synced_batch(applied))?;
         }
         Ok(())
     }
 
     fn sync_log(&self) -> Result<(), StoreError> {
-        self.check_not_failed()?;
-        self.poison_on_error(self.log.sync())
+        self.check_no_earlier_write_error()?;
+        self.mark_failed_on_error(self.log_files.sync())
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
@@ -292,7 +296,7 @@ impl Store for SledStore {
     }
 
     fn compactions(&self) -> u64 {
-        self.compactions.load(Ordering::Relaxed)
+        self.compaction_count.load(Ordering::Relaxed)
     }
 }
 
@@ -313,7 +317,7 @@ impl Drop for SledStore {
 impl WriterState {
     /// Applies a batch to the new database that a running compaction is filling, if there is one. A failure
     /// aborts the compaction, but does not fail the write, which still goes to the current database.
-    fn mirror_to_compaction(&mut self, plan: &WritePlan) {
+    fn mirror_batch_to_compaction(&mut self, plan: &SledWritePlan) {
         if let Some(Err(error)) = self.active_compaction.as_ref().map(|copying| copying.mirror_batch(plan)) {
             sojourn_base::warn!(%error, "disk compaction aborted");
             self.active_compaction = None;

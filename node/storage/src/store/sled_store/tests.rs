@@ -210,7 +210,7 @@ fn store_recovers_from_crash_at_any_compaction_step() {
         assert_eq!(databases, 1, "left behind after {name}");
     };
     let mut before_the_swap = tempfile::tempdir().unwrap();
-    store.begin_compaction(&mut store.writer.lock()).unwrap();
+    store.begin_compaction(&mut store.writer_state.lock()).unwrap();
     let mut step = 0;
     while store.run_maintenance_step().unwrap() == MaintenanceProgress::Working {
         if step % 10 == 0 {
@@ -270,7 +270,7 @@ fn reclaims_space_once_deletions_stop() {
                 .find(|it| *it != MaintenanceProgress::Working)
         };
         check();
-        store.begin_compaction(&mut store.writer.lock()).unwrap();
+        store.begin_compaction(&mut store.writer_state.lock()).unwrap();
         if is_during {
             (0..800).for_each(|_| {
                 assert_eq!(store.run_maintenance_step().unwrap(), MaintenanceProgress::Working)
@@ -363,9 +363,10 @@ fn log_migration_completes_after_interruption() {
     let directory = tempfile::tempdir().unwrap();
     create_legacy_store(directory.path());
     let blocks = |store: &SledStore| {
-        let blocks = store.scan(Tree::Log, &[], &BlockKey::end(), usize::MAX).unwrap();
+        let blocks = store.scan(Tree::Log, &[], &BlockKey::upper_bound(), usize::MAX).unwrap();
         assert!((1..=150_u64).map(|n| (BlockKey(n).encode(), vec![n as u8; 20_000])).eq(blocks));
-        let left = layout::scan_keys(&store.database.read(), Tree::Log, &[], &BlockKey::end(), 9).unwrap();
+        let left =
+            layout::scan_keys(&store.database.read(), Tree::Log, &[], &BlockKey::upper_bound(), 9).unwrap();
         assert!(left.is_empty(), "the database still has them");
     };
     let interrupted = tempfile::tempdir().unwrap();
@@ -414,7 +415,7 @@ fn interrupted_large_batch_is_completed_on_open() {
         let after = store.last_batch_number.load(Ordering::Acquire);
         large_batch::save_journal(&directory.path().join(form.file_name), after, &version(2)).unwrap();
         for piece in large_batch::split_into_chunks(version(2), form).take(applied) {
-            store.apply_as_one_batch(&mut store.writer.lock(), piece).unwrap();
+            store.apply_as_one_batch(&mut store.writer_state.lock(), piece).unwrap();
         }
         store.sync().unwrap();
         let crashed = tempfile::tempdir().unwrap();

@@ -1,6 +1,6 @@
 //! Tracks the size of the live data, which shows how much space a compaction would reclaim.
 
-use super::layout::WritePlan;
+use super::layout::SledWritePlan;
 
 /// A running total of the size of all current keys and values, in bytes.
 ///
@@ -8,37 +8,37 @@ use super::layout::WritePlan;
 /// passed adjusts the total. A write to any other key is counted when the scan gets there.
 #[derive(Default)]
 pub(super) struct LiveByteCounter {
-    bytes: u64,
+    counted_bytes: u64,
     /// How far the scan that counts the existing entries after startup has progressed.
-    cursor: ScanCursor,
+    scan_cursor: ScanCursor,
 }
 
 /// The position of an incremental scan over all keys.
 #[derive(Default)]
 pub(super) enum ScanCursor {
     #[default]
-    Start,
+    NotStarted,
     /// The scan has processed all keys up to and including this one.
-    Through(Vec<u8>),
-    End,
+    ScannedThrough(Vec<u8>),
+    Finished,
 }
 
 impl ScanCursor {
     /// Returns whether the scan has already processed `key`.
     pub(super) fn has_passed(&self, key: &[u8]) -> bool {
         match self {
-            Self::Start => false,
-            Self::Through(last) => key <= last.as_slice(),
-            Self::End => true,
+            Self::NotStarted => false,
+            Self::ScannedThrough(last) => key <= last.as_slice(),
+            Self::Finished => true,
         }
     }
 
     /// Returns the key at which the scan resumes, or `None` if the scan is complete.
     pub(super) fn resume_key(&self) -> Option<Vec<u8>> {
         match self {
-            Self::Start => Some(Vec::new()),
-            Self::Through(last) => Some([last.as_slice(), &[0]].concat()),
-            Self::End => None,
+            Self::NotStarted => Some(Vec::new()),
+            Self::ScannedThrough(last) => Some([last.as_slice(), &[0]].concat()),
+            Self::Finished => None,
         }
     }
 }
@@ -46,28 +46,29 @@ impl ScanCursor {
 impl LiveByteCounter {
     /// Returns the total size of the current keys and values in bytes, or `None` if the scan that counts them
     /// after startup has not finished.
-    pub(super) fn total(&self) -> Option<u64> {
-        matches!(self.cursor, ScanCursor::End).then_some(self.bytes)
+    pub(super) fn total_bytes(&self) -> Option<u64> {
+        matches!(self.scan_cursor, ScanCursor::Finished).then_some(self.counted_bytes)
     }
 
     /// Returns the key at which to continue counting the existing entries, or `None` if all have been
     /// counted.
     pub(super) fn resume_key(&self) -> Option<Vec<u8>> {
-        self.cursor.resume_key()
+        self.scan_cursor.resume_key()
     }
 
     /// Adds the bytes that one scan step has counted, and advances the cursor to `reached`.
     pub(super) fn add_scanned_bytes(&mut self, bytes: u64, reached: ScanCursor) {
-        self.bytes += bytes;
-        self.cursor = reached;
+        self.counted_bytes += bytes;
+        self.scan_cursor = reached;
     }
 
     /// Updates the total for a batch that was applied. Keys that the counting scan has not reached yet are
     /// ignored, because the scan will count them.
-    pub(super) fn apply_plan(&mut self, plan: &WritePlan) {
-        for (key, change) in &plan.changes {
-            if self.cursor.has_passed(key) {
-                self.bytes = (self.bytes + change.bytes_after(key)).saturating_sub(change.bytes_before);
+    pub(super) fn account_for_batch(&mut self, plan: &SledWritePlan) {
+        for (key, change) in &plan.changes_by_sled_key {
+            if self.scan_cursor.has_passed(key) {
+                self.counted_bytes =
+                    (self.counted_bytes + change.bytes_after(key)).saturating_sub(change.bytes_before);
             }
         }
     }

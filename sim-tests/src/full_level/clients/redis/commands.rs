@@ -4,27 +4,27 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-use crate::plan::redis::{Command, Key, KeyKind};
+use crate::plan::redis::{KeyKind, WorkloadCommand, WorkloadKey};
 
 /// The TTL of web sessions, in seconds. It exceeds the largest clock offset, so that no session expires.
 const SESSION_TTL_S: u64 = 7 * 24 * 3_600;
 const RELEASE_LOCK_SCRIPT: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) else return 0 end";
-const TRANSFER_SCRIPT: &str =
+const SET_KEY_PAIR_SCRIPT: &str =
     "return {redis.call('GETSET', KEYS[1], ARGV[1]), redis.call('GETSET', KEYS[2], ARGV[1])}";
 
 /// Derives a key in the format of express-session: `sess:` followed by 32 URL-safe characters.
-pub(in crate::full_level::clients) fn express_key(label: &str) -> String {
+pub(in crate::full_level::clients) fn express_session_key(label: &str) -> String {
     let mut bytes = xxh3_128(label.as_bytes()).to_le_bytes().to_vec();
     bytes.extend(xxh3_64(label.as_bytes()).to_le_bytes());
     format!("sess:{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
-fn key_name(key: Key) -> String {
-    let home = key.home_region.map_or_else(|| "all".to_owned(), |region| region.to_string());
+fn key_name(key: WorkloadKey) -> String {
+    let home = key.sole_writer_region.map_or_else(|| "all".to_owned(), |region| region.to_string());
     let label = format!("{:?}:{home}:{}", key.kind, key.number);
     match key.kind {
-        KeyKind::ExpressSession => express_key(&label),
+        KeyKind::ExpressSession => express_session_key(&label),
         KeyKind::PhpSession => format!("PHPREDIS_SESSION:{:032x}", xxh3_128(label.as_bytes())),
         _ => label,
     }
@@ -32,7 +32,7 @@ fn key_name(key: Key) -> String {
 
 /// Formats `command` as one or more inline Redis commands. `id` identifies the request, and is also the value
 /// that it writes. The reply to the last line counts as the request's reply.
-pub(super) fn command_lines(id: usize, key: Key, command: Command) -> Vec<String> {
+pub(super) fn format_command_lines(id: usize, key: WorkloadKey, command: WorkloadCommand) -> Vec<String> {
     let name = key_name(key);
     let pair = format!("{name}:a {name}:b");
     let ttl = |ttl_ms: Option<u64>| ttl_ms.map(|ms| format!(" PX {ms}")).unwrap_or_default();
@@ -41,28 +41,30 @@ pub(super) fn command_lines(id: usize, key: Key, command: Command) -> Vec<String
         vec!["MULTI".to_owned(), write("a"), write("b"), "EXEC".to_owned()]
     };
     let line = match (command, key.kind) {
-        (Command::Read, KeyKind::Hash) => format!("HGETALL {name}"),
-        (Command::Read, KeyKind::Set) => format!("SMEMBERS {name}"),
-        (Command::Read, KeyKind::Pair) => format!("MGET {pair}"),
-        (Command::Read, _) => format!("GET {name}"),
-        (Command::Set(_), KeyKind::ExpressSession | KeyKind::PhpSession) => {
+        (WorkloadCommand::Read, KeyKind::Hash) => format!("HGETALL {name}"),
+        (WorkloadCommand::Read, KeyKind::Set) => format!("SMEMBERS {name}"),
+        (WorkloadCommand::Read, KeyKind::Pair) => format!("MGET {pair}"),
+        (WorkloadCommand::Read, _) => format!("GET {name}"),
+        (WorkloadCommand::Set(_), KeyKind::ExpressSession | KeyKind::PhpSession) => {
             format!("SETEX {name} {SESSION_TTL_S} {id}")
         }
-        (Command::Set(ttl_ms), _) => format!("SET {name} {id}{}", ttl(ttl_ms)),
-        (Command::SetIfAbsent(ttl_ms), _) => format!("SET {name} {id} NX{}", ttl(ttl_ms)),
-        (Command::GetSet, _) => format!("GETSET {name} {id}"),
-        (Command::GetDel, _) => format!("GETDEL {name}"),
-        (Command::Delete, _) => format!("DEL {name}"),
-        (Command::PutSlot(slot), KeyKind::Set) => format!("SADD {name} {slot}"),
-        (Command::PutSlot(slot), _) => format!("HSET {name} {slot} {id}"),
-        (Command::RemoveSlot(slot), KeyKind::Set) => format!("SREM {name} {slot}"),
-        (Command::RemoveSlot(slot), _) => format!("HDEL {name} {slot}"),
-        (Command::Increment, _) => format!("INCR {name}"),
-        (Command::ReleaseLock(holder), _) => format!("EVAL \"{RELEASE_LOCK_SCRIPT}\" 1 {name} {holder}"),
-        (Command::TransferInScript, _) => format!("EVAL \"{TRANSFER_SCRIPT}\" 2 {pair} {id}"),
-        (Command::TransferInMulti, _) => return transaction("GETSET"),
-        (Command::Commit(_), _) => return transaction("SET"),
-        (Command::Watch, _) => return vec![format!("WATCH {pair}"), format!("MGET {pair}")],
+        (WorkloadCommand::Set(ttl_ms), _) => format!("SET {name} {id}{}", ttl(ttl_ms)),
+        (WorkloadCommand::SetIfAbsent(ttl_ms), _) => format!("SET {name} {id} NX{}", ttl(ttl_ms)),
+        (WorkloadCommand::GetSet, _) => format!("GETSET {name} {id}"),
+        (WorkloadCommand::GetDel, _) => format!("GETDEL {name}"),
+        (WorkloadCommand::Delete, _) => format!("DEL {name}"),
+        (WorkloadCommand::PutFieldOrMember(slot), KeyKind::Set) => format!("SADD {name} {slot}"),
+        (WorkloadCommand::PutFieldOrMember(slot), _) => format!("HSET {name} {slot} {id}"),
+        (WorkloadCommand::RemoveFieldOrMember(slot), KeyKind::Set) => format!("SREM {name} {slot}"),
+        (WorkloadCommand::RemoveFieldOrMember(slot), _) => format!("HDEL {name} {slot}"),
+        (WorkloadCommand::Increment, _) => format!("INCR {name}"),
+        (WorkloadCommand::ReleaseLock(holder), _) => {
+            format!("EVAL \"{RELEASE_LOCK_SCRIPT}\" 1 {name} {holder}")
+        }
+        (WorkloadCommand::SetPairInScript, _) => format!("EVAL \"{SET_KEY_PAIR_SCRIPT}\" 2 {pair} {id}"),
+        (WorkloadCommand::SetPairInMulti, _) => return transaction("GETSET"),
+        (WorkloadCommand::CommitWatchedPair(_), _) => return transaction("SET"),
+        (WorkloadCommand::WatchPair, _) => return vec![format!("WATCH {pair}"), format!("MGET {pair}")],
     };
     vec![line]
 }

@@ -19,7 +19,7 @@ use crate::full_level::node::SimNode;
 use crate::record::RedisReply;
 
 /// How long a client waits for a connection, a send or a reply.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const IO_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An authenticated Redis connection over TLS. It is unusable after an I/O error or a timeout.
 pub(in crate::full_level::clients) struct RedisConnection(BufReader<TlsStream<SimStream>>);
@@ -32,26 +32,26 @@ impl RedisConnection {
         // Do not follow moves, because a node that moves keeps its Redis port.
         let network = SimNetwork {
             fault_layer: context.fault_layer.clone(),
-            host: client_host_name(context.region_name()),
-            follows_moves: false,
+            local_host_name: client_host_name(context.region_name()),
+            follows_address_changes: false,
         };
         let config = &node.config;
         let tls = NodeTls::load(&config.tls, CLUSTER_ID, &config.node.identity(), node.clock.clone()).ok()?;
         let name = ServerName::try_from(node.name.clone()).ok()?;
         let open = async {
             let stream = network.dial(&format!("{}:{REDIS_PORT}", node.name)).await.ok()?;
-            let stream = TlsConnector::from(tls.client()).connect(name, stream).await.ok()?;
+            let stream = TlsConnector::from(tls.client_config()).connect(name, stream).await.ok()?;
             let mut connection = Self(BufReader::new(stream));
             connection.execute(&format!("AUTH {REDIS_PASSWORD}")).await?;
             Some(connection)
         };
-        tokio::time::timeout(TIMEOUT, open).await.ok()?
+        tokio::time::timeout(IO_TIMEOUT, open).await.ok()?
     }
 
     /// Sends one inline command and returns its reply, or `None` after an error reply or an I/O error.
     pub(in crate::full_level::clients) async fn execute(&mut self, line: &str) -> Option<RedisReply> {
-        self.send(&format!("{line}\r\n")).await.ok()?;
-        self.receive().await.ok().filter(|reply| !matches!(reply, RedisReply::Failed(_)))
+        self.send_lines(&format!("{line}\r\n")).await.ok()?;
+        self.read_reply_with_timeout().await.ok().filter(|reply| !matches!(reply, RedisReply::Failed(_)))
     }
 
     /// Returns whether the node has closed this idle connection. A node closes its Redis connections when it
@@ -61,16 +61,16 @@ impl RedisConnection {
         Pin::new(&mut self.0).poll_fill_buf(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
-    pub(super) async fn send(&mut self, lines: &str) -> io::Result<()> {
+    pub(super) async fn send_lines(&mut self, lines: &str) -> io::Result<()> {
         let send = async {
             self.0.get_mut().write_all(lines.as_bytes()).await?;
             self.0.get_mut().flush().await
         };
-        tokio::time::timeout(TIMEOUT, send).await?
+        tokio::time::timeout(IO_TIMEOUT, send).await?
     }
 
-    pub(super) async fn receive(&mut self) -> io::Result<RedisReply> {
-        tokio::time::timeout(TIMEOUT, self.read_reply()).await?
+    pub(super) async fn read_reply_with_timeout(&mut self) -> io::Result<RedisReply> {
+        tokio::time::timeout(IO_TIMEOUT, self.read_reply()).await?
     }
 
     async fn read_reply(&mut self) -> io::Result<RedisReply> {

@@ -10,52 +10,54 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-pub(super) use self::commands::express_key;
+pub(super) use self::commands::express_session_key;
 pub(super) use self::connection::RedisConnection;
 use super::{ClientContext, RETRY_INTERVAL};
-use crate::full_level::blackboard::RunStage;
+use crate::full_level::blackboard::RunPhase;
 use crate::full_level::node::SimNode;
-use crate::plan::redis::{ClientTask, Command, Key, ScheduledTask};
+use crate::plan::redis::{RedisClientTask, ScheduledRedisTask, WorkloadCommand, WorkloadKey};
 use crate::plan::{NodeId, generate_redis_tasks};
 use crate::record::{NodeState, RedisReply, RedisRequest, RunEvent};
 
 const LOCK_TTL_MS: u64 = 2_500;
 /// The maximum number of reads per pipeline when all keys are read at the end of the run.
-const FINAL_READS_MAX: usize = 32;
+const FINAL_READS_PER_PIPELINE_MAX: usize = 32;
 
 /// Runs the region's Redis workload. At the end of the run, reads every key so that the regions' values can
 /// be compared.
-pub(super) async fn run(context: ClientContext) {
+pub(super) async fn run_redis_clients(context: ClientContext) {
     let steps = generate_redis_tasks(&context.plan);
-    let keys: BTreeSet<Key> = steps.iter().flat_map(|step| task_keys(&step.task)).collect();
+    let keys: BTreeSet<WorkloadKey> = steps.iter().flat_map(|step| keys_used_by_task(&step.task)).collect();
     let pool = ConnectionPool { context: context.clone(), idle_connections: Arc::default() };
     let mut tasks = JoinSet::new();
-    if let RunStage::Chaos { started_us } =
-        context.blackboard.wait_for_stage(|stage| *stage > RunStage::Start).await
+    if let RunPhase::Chaos { started_at_us } =
+        context.shared_state.wait_for_phase(|stage| *stage > RunPhase::Startup).await
     {
-        for step in steps.into_iter().filter(|step| step.region == context.region) {
-            let wait_us = (started_us + step.at_ms * 1_000).saturating_sub(context.recorder.now_us());
+        for step in steps.into_iter().filter(|step| step.region_index == context.region_index) {
+            let wait_us = (started_at_us + step.at_ms * 1_000).saturating_sub(context.recorder.now_us());
             tokio::time::sleep(Duration::from_micros(wait_us)).await;
             tasks.spawn(pool.clone().run_task(step));
         }
     }
     tasks.join_all().await;
-    context.blackboard.state.lock().redis_regions_done += 1;
+    context.shared_state.progress.lock().regions_done_with_redis_workload += 1;
 
-    context.blackboard.wait_for_stage(|stage| *stage >= RunStage::Comparison).await;
-    let reads: Vec<_> = keys.into_iter().map(|key| (key, Command::Read)).collect();
-    for (node_selector, reads) in reads.chunks(FINAL_READS_MAX).enumerate() {
+    context.shared_state.wait_for_phase(|stage| *stage >= RunPhase::Comparison).await;
+    let reads: Vec<_> = keys.into_iter().map(|key| (key, WorkloadCommand::Read)).collect();
+    for (node_selector, reads) in reads.chunks(FINAL_READS_PER_PIPELINE_MAX).enumerate() {
         while pool.read_for_comparison(node_selector, reads).await.is_none() {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
-    context.blackboard.state.lock().redis_regions_compared += 1;
+    context.shared_state.progress.lock().regions_done_with_final_redis_reads += 1;
 }
 
-fn task_keys(task: &ClientTask) -> Vec<Key> {
+fn keys_used_by_task(task: &RedisClientTask) -> Vec<WorkloadKey> {
     match task {
-        ClientTask::Pipeline(commands) => commands.iter().map(|(key, _)| *key).collect(),
-        ClientTask::Lock(key, _) | ClientTask::Transfer(key) | ClientTask::WebRequest(key, _) => vec![*key],
+        RedisClientTask::Pipeline(commands) => commands.iter().map(|(key, _)| *key).collect(),
+        RedisClientTask::HoldLock(key, _)
+        | RedisClientTask::SetPairWithWatch(key)
+        | RedisClientTask::WebRequest(key, _) => vec![*key],
     }
 }
 
@@ -76,35 +78,39 @@ struct PooledConnection {
 impl ConnectionPool {
     /// Runs one task of the Redis workload on a pooled connection. On failure, abandons the task, closes the
     /// connection and returns `None`.
-    async fn run_task(self, step: ScheduledTask) -> Option<()> {
+    async fn run_task(self, step: ScheduledRedisTask) -> Option<()> {
         let mut pooled = self.acquire_connection(step.node_selector).await?;
         match step.task {
-            ClientTask::Pipeline(commands) => {
+            RedisClientTask::Pipeline(commands) => {
                 self.send_pipeline(&mut pooled, &commands).await?;
             }
-            ClientTask::Lock(key, hold_ms) => {
-                let acquire = Command::SetIfAbsent(Some(LOCK_TTL_MS));
+            RedisClientTask::HoldLock(key, hold_ms) => {
+                let acquire = WorkloadCommand::SetIfAbsent(Some(LOCK_TTL_MS));
                 let (id, reply) = self.send_pipeline(&mut pooled, &[(key, acquire)]).await?;
                 if reply != RedisReply::Nil {
                     tokio::time::sleep(Duration::from_millis(hold_ms)).await;
-                    self.send_pipeline(&mut pooled, &[(key, Command::ReleaseLock(id))]).await?;
+                    self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::ReleaseLock(id))]).await?;
                 }
             }
-            ClientTask::Transfer(key) => {
-                let (id, _) = self.send_pipeline(&mut pooled, &[(key, Command::Watch)]).await?;
-                self.send_pipeline(&mut pooled, &[(key, Command::Commit(id))]).await?;
+            RedisClientTask::SetPairWithWatch(key) => {
+                let (id, _) = self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::WatchPair)]).await?;
+                self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::CommitWatchedPair(id))]).await?;
             }
-            ClientTask::WebRequest(key, save_ms) => {
-                self.send_pipeline(&mut pooled, &[(key, Command::Read)]).await?;
+            RedisClientTask::WebRequest(key, save_ms) => {
+                self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::Read)]).await?;
                 tokio::time::sleep(Duration::from_millis(save_ms)).await;
-                self.send_pipeline(&mut pooled, &[(key, Command::Set(None))]).await?;
+                self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::Set(None))]).await?;
             }
         }
         self.idle_connections.lock().push(pooled);
         Some(())
     }
 
-    async fn read_for_comparison(&self, node_selector: usize, reads: &[(Key, Command)]) -> Option<()> {
+    async fn read_for_comparison(
+        &self,
+        node_selector: usize,
+        reads: &[(WorkloadKey, WorkloadCommand)],
+    ) -> Option<()> {
         let mut pooled = self.acquire_connection(node_selector).await?;
         self.send_pipeline(&mut pooled, reads).await?;
         self.idle_connections.lock().push(pooled);
@@ -115,9 +121,9 @@ impl ConnectionPool {
     /// `choice` selects the member, which does not have to be ready.
     async fn acquire_connection(&self, choice: usize) -> Option<PooledConnection> {
         let context = &self.context;
-        let non_members = context.blackboard.state.lock().non_members.clone();
+        let non_members = context.shared_state.progress.lock().non_member_nodes.clone();
         let is_eligible = |node: &&Arc<SimNode>| {
-            node.region == context.region
+            node.region_index == context.region_index
                 && node.is_running()
                 && node.state() != NodeState::Removed
                 && !non_members.contains(&node.id)
@@ -136,7 +142,7 @@ impl ConnectionPool {
             }
         }
         let connection = RedisConnection::open(context, node).await?;
-        let mut state = context.blackboard.state.lock();
+        let mut state = context.shared_state.progress.lock();
         state.redis_connection_count += 1;
         Some(PooledConnection {
             connection,
@@ -151,38 +157,38 @@ impl ConnectionPool {
     async fn send_pipeline(
         &self,
         pooled: &mut PooledConnection,
-        commands: &[(Key, Command)],
+        commands: &[(WorkloadKey, WorkloadCommand)],
     ) -> Option<(usize, RedisReply)> {
         let context = &self.context;
         let first_id = {
-            let mut state = context.blackboard.state.lock();
+            let mut state = context.shared_state.progress.lock();
             state.redis_request_count += commands.len();
             state.redis_request_count - commands.len()
         };
         let mut text = String::new();
         let mut line_counts = Vec::new();
         for (id, &(key, command)) in (first_id..).zip(commands) {
-            let lines = commands::command_lines(id, key, command);
+            let lines = commands::format_command_lines(id, key, command);
             line_counts.push(lines.len());
             text.extend(lines.iter().flat_map(|line| [line.as_str(), "\r\n"]));
             context.recorder.record(RunEvent::RedisRequestSent(RedisRequest {
                 id,
-                pipeline: first_id,
-                connection: pooled.id,
-                region: context.region,
+                pipeline_first_request_id: first_id,
+                connection_id: pooled.id,
+                region_index: context.region_index,
                 node: pooled.node,
                 key,
                 command,
             }));
         }
-        let mut io_error = pooled.connection.send(&text).await.err();
+        let mut io_error = pooled.connection.send_lines(&text).await.err();
         let mut last = None;
         let mut has_failed = false;
         for (id, line_count) in (first_id..).zip(line_counts) {
             let mut reply = RedisReply::Nil;
             for _ in 0..line_count {
                 if io_error.is_none() {
-                    match pooled.connection.receive().await {
+                    match pooled.connection.read_reply_with_timeout().await {
                         // A transaction's first error is the result of the whole transaction.
                         Ok(_) if matches!(reply, RedisReply::Failed(_)) => {}
                         Ok(next) => reply = next,

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use super::origins::OriginTable;
 use super::read::Reader;
 use super::write::Writer;
-use super::{CREATION_BASE_MS, DecodeError, Section, header};
+use super::{CREATION_BASE_MS, DecodeError, RecordSection, header};
 use crate::session::hlc::from_wall_ms;
 
 /// The maximum size of the constant bytes in a `FragmentShape` template. A change that needs more is sent
 /// without a template.
-const LITERALS_BYTES_MAX: usize = 256;
+const TEMPLATE_LITERAL_BYTES_MAX: usize = 256;
 
 /// The maximum number of placeholders in a `FragmentShape` template. A change that needs more is sent without
 /// a template.
@@ -27,22 +27,22 @@ const PLACEHOLDERS_MAX: usize = 64;
 /// with placeholders for the fields that vary.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FragmentShape {
-    literals: Vec<u8>,
+    literal_bytes: Vec<u8>,
     /// The placeholders, each with the offset in `literal_bytes` at which it is inserted, sorted by offset.
     placeholders: Vec<(u16, Placeholder)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Placeholder {
-    Created,
-    LastSeen,
+    CreationTimestamp,
+    LastSeenTime,
     /// The sequence number of the write.
-    Seq,
+    WriteSeq,
     /// The sequence number of an earlier write that this write had seen.
-    SeenSeq,
-    Stamp,
+    CausalContextSeq,
+    WriteTimestamp,
     /// An attribute value, with the two-bit code of its type (raw bytes, text or JSON).
-    Value(u8),
+    AttributeValue(u8),
 }
 
 /// The fields that vary between similar replicated changes. They fill the placeholders of a `FragmentShape`
@@ -50,7 +50,7 @@ enum Placeholder {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct VariableFields {
     /// The sequence number of the write.
-    pub seq: u64,
+    pub write_seq: u64,
     /// The hybrid logical clock timestamp of the write. If the write sets no attributes, this is the time of
     /// the session's last use.
     pub timestamp_hlc: u64,
@@ -59,56 +59,62 @@ pub struct VariableFields {
     /// The time of the session's last use, in milliseconds since the Unix epoch.
     pub last_seen_ms: u64,
     /// The sequence numbers of the earlier writes that the attribute writes had seen, in encoding order.
-    pub seen_seqs: Vec<u64>,
+    pub causal_context_seqs: Vec<u64>,
     /// The written attribute values, in encoding order.
-    pub values: Vec<Bytes>,
+    pub attribute_values: Vec<Bytes>,
 }
 
 impl FragmentShape {
     /// Returns whether the template has a placeholder for [`VariableFields::last_seen_ms`].
-    pub fn has_last_seen(&self) -> bool {
-        self.placeholders.iter().any(|(_, gap)| *gap == Placeholder::LastSeen)
+    pub fn has_last_seen_placeholder(&self) -> bool {
+        self.placeholders.iter().any(|(_, placeholder)| *placeholder == Placeholder::LastSeenTime)
     }
 
     /// Returns the number of placeholders that `VariableFields::causal_context_seqs` must fill.
-    pub fn seen_count(&self) -> usize {
-        self.placeholders.iter().filter(|(_, gap)| *gap == Placeholder::SeenSeq).count()
+    pub fn causal_context_seq_count(&self) -> usize {
+        self.placeholders
+            .iter()
+            .filter(|(_, placeholder)| *placeholder == Placeholder::CausalContextSeq)
+            .count()
     }
 
     /// Returns the number of placeholders for attribute values.
-    pub fn values_count(&self) -> usize {
-        self.placeholders.iter().filter(|(_, gap)| matches!(gap, Placeholder::Value(_))).count()
+    pub fn attribute_value_count(&self) -> usize {
+        self.placeholders
+            .iter()
+            .filter(|(_, placeholder)| matches!(placeholder, Placeholder::AttributeValue(_)))
+            .count()
     }
 
     /// Rebuilds an encoded change by filling the template's placeholders with `fields`.
     ///
     /// Missing fields are written as 0 or empty, and surplus fields are ignored.
-    pub fn fill(&self, fields: &VariableFields) -> Bytes {
-        let values_bytes: usize = fields.values.iter().map(Bytes::len).sum();
-        let bytes = self.literals.len() + self.placeholders.len() * 8 + values_bytes;
+    pub fn fill_placeholders(&self, fields: &VariableFields) -> Bytes {
+        let values_bytes: usize = fields.attribute_values.iter().map(Bytes::len).sum();
+        let bytes = self.literal_bytes.len() + self.placeholders.len() * 8 + values_bytes;
         let mut out = Writer::new(bytes);
         let created_ms = fields.created_hlc >> 16;
-        let mut seen = fields.seen_seqs.iter();
-        let mut values = fields.values.iter();
+        let mut seen = fields.causal_context_seqs.iter();
+        let mut values = fields.attribute_values.iter();
         let mut copied_until = 0;
-        for &(offset, gap) in &self.placeholders {
+        for &(offset, placeholder) in &self.placeholders {
             let offset = usize::from(offset);
-            out.write_raw(self.literals.get(copied_until..offset).unwrap_or_default());
+            out.write_raw(self.literal_bytes.get(copied_until..offset).unwrap_or_default());
             copied_until = offset;
-            match gap {
-                Placeholder::Created => out.write_hlc(fields.created_hlc, CREATION_BASE_MS),
-                Placeholder::LastSeen => out.write_varint(fields.last_seen_ms.wrapping_sub(created_ms)),
-                Placeholder::Seq => out.write_varint(fields.seq),
-                Placeholder::SeenSeq => out.write_varint(seen.next().copied().unwrap_or_default()),
-                Placeholder::Stamp => out.write_hlc(fields.timestamp_hlc, created_ms),
-                Placeholder::Value(kind) => {
+            match placeholder {
+                Placeholder::CreationTimestamp => out.write_hlc(fields.created_hlc, CREATION_BASE_MS),
+                Placeholder::LastSeenTime => out.write_varint(fields.last_seen_ms.wrapping_sub(created_ms)),
+                Placeholder::WriteSeq => out.write_varint(fields.write_seq),
+                Placeholder::CausalContextSeq => out.write_varint(seen.next().copied().unwrap_or_default()),
+                Placeholder::WriteTimestamp => out.write_hlc(fields.timestamp_hlc, created_ms),
+                Placeholder::AttributeValue(kind) => {
                     let value = values.next().map(Bytes::as_ref).unwrap_or_default();
                     out.write_varint((value.len() as u64) << 2 | u64::from(kind));
                     out.write_raw(value);
                 }
             }
         }
-        out.write_raw(self.literals.get(copied_until..).unwrap_or_default());
+        out.write_raw(self.literal_bytes.get(copied_until..).unwrap_or_default());
         out.finish()
     }
 }
@@ -117,22 +123,23 @@ impl FragmentShape {
 /// the write. Returns `None` if the change is not suitable for a template.
 ///
 /// The result depends only on the arguments, and [`FragmentShape::fill_placeholders`] reverses the split.
-pub fn split_fragment(fragment: &Bytes, seq: u64) -> Option<(FragmentShape, VariableFields)> {
+pub fn split_fragment(fragment: &Bytes, write_seq: u64) -> Option<(FragmentShape, VariableFields)> {
     let mut splitter = FragmentSplitter {
         fragment,
         reader: Reader::new(fragment, PLACEHOLDERS_MAX),
         consumed_offset: 0,
-        shape: FragmentShape { literals: Vec::with_capacity(64), placeholders: Vec::with_capacity(8) },
-        fields: VariableFields { seq, ..VariableFields::default() },
-        has_stamp: false,
+        shape: FragmentShape { literal_bytes: Vec::with_capacity(64), placeholders: Vec::with_capacity(8) },
+        fields: VariableFields { write_seq, ..VariableFields::default() },
+        has_read_write_timestamp: false,
     };
     splitter.split_header().and_then(|()| splitter.split_body()).ok()?;
     splitter.copy_literals_until(fragment.len());
     let FragmentSplitter { shape, fields, .. } = splitter;
-    let fits = shape.literals.len() <= LITERALS_BYTES_MAX && shape.placeholders.len() <= PLACEHOLDERS_MAX;
+    let fits = shape.literal_bytes.len() <= TEMPLATE_LITERAL_BYTES_MAX
+        && shape.placeholders.len() <= PLACEHOLDERS_MAX;
     // Verify the round trip, so that the receiver gets exactly the same bytes even if the fragment is
     // malformed.
-    (fits && shape.fill(&fields) == *fragment).then_some((shape, fields))
+    (fits && shape.fill_placeholders(&fields) == *fragment).then_some((shape, fields))
 }
 
 /// The state of the parser that splits an encoded change into a template and its variable fields.
@@ -144,10 +151,10 @@ struct FragmentSplitter<'a> {
     consumed_offset: usize,
     shape: FragmentShape,
     fields: VariableFields,
-    has_stamp: bool,
+    has_read_write_timestamp: bool,
 }
 
-const NO_SHAPE_ERROR: DecodeError = DecodeError::Malformed("fragment has no reusable shape");
+const NO_REUSABLE_SHAPE_ERROR: DecodeError = DecodeError::Malformed("fragment has no reusable shape");
 
 impl<'a> FragmentSplitter<'a> {
     fn split_header(&mut self) -> Result<(), DecodeError> {
@@ -155,13 +162,13 @@ impl<'a> FragmentSplitter<'a> {
         let (generation, _) = header::read_generation(&mut self.reader, flags)?;
         // The epoch of a delete is unique, so its shape would never be reused and would only evict useful
         // ones.
-        if generation.horizon_number().is_none() || flags & header::REVOKED_FLAG != 0 {
-            return Err(NO_SHAPE_ERROR);
+        if generation.epoch_in_horizon_intervals().is_none() || flags & header::REVOKED_FLAG != 0 {
+            return Err(NO_REUSABLE_SHAPE_ERROR);
         }
         self.reader.read_prefixed_str()?;
-        OriginTable::read(&mut self.reader)?;
-        self.fields.created_hlc =
-            self.read_placeholder(Placeholder::Created, |reader| reader.read_hlc(CREATION_BASE_MS))?;
+        OriginTable::read_from(&mut self.reader)?;
+        self.fields.created_hlc = self
+            .read_placeholder(Placeholder::CreationTimestamp, |reader| reader.read_hlc(CREATION_BASE_MS))?;
         // The lifetime and the idle timeout rarely vary, so they stay in the shape.
         self.reader.read_varint()?;
         self.reader.read_varint()?;
@@ -169,47 +176,48 @@ impl<'a> FragmentSplitter<'a> {
     }
 
     fn split_body(&mut self) -> Result<(), DecodeError> {
-        let sections = Section::read_mask(&mut self.reader)?;
-        if sections & !(Section::LastSeen as u8 | Section::Attributes as u8) != 0 {
-            return Err(NO_SHAPE_ERROR);
+        let sections = RecordSection::read_mask(&mut self.reader)?;
+        if sections & !(RecordSection::LastSeen as u8 | RecordSection::Attributes as u8) != 0 {
+            return Err(NO_REUSABLE_SHAPE_ERROR);
         }
-        if Section::LastSeen.is_in(sections) {
-            let offset_ms = self.read_placeholder(Placeholder::LastSeen, Reader::read_varint)?;
+        if RecordSection::LastSeen.is_in_mask(sections) {
+            let offset_ms = self.read_placeholder(Placeholder::LastSeenTime, Reader::read_varint)?;
             self.fields.last_seen_ms = (self.fields.created_hlc >> 16).wrapping_add(offset_ms);
             self.fields.timestamp_hlc = from_wall_ms(self.fields.last_seen_ms);
         }
-        let mut more = Section::Attributes.is_in(sections);
+        let mut more = RecordSection::Attributes.is_in_mask(sections);
         while more {
             more = self.reader.read_name()?.1;
-            self.split_register()?;
+            self.split_attribute_register()?;
         }
         self.reader.finish()
     }
 
     /// Splits one attribute into constant bytes and placeholders. Fails unless the attribute contains exactly
     /// one write, with the expected sequence number.
-    fn split_register(&mut self) -> Result<(), DecodeError> {
+    fn split_attribute_register(&mut self) -> Result<(), DecodeError> {
         let head = self.reader.read_varint()?;
-        let seq = self.read_placeholder(Placeholder::Seq, Reader::read_varint)?;
-        if head & 1 != 0 || seq != self.fields.seq {
-            return Err(NO_SHAPE_ERROR);
+        let seq = self.read_placeholder(Placeholder::WriteSeq, Reader::read_varint)?;
+        if head & 1 != 0 || seq != self.fields.write_seq {
+            return Err(NO_REUSABLE_SHAPE_ERROR);
         }
         if head & 2 != 0 {
             for _ in 0..self.reader.read_varint()? {
                 self.reader.count_item()?;
                 self.reader.read_varint()?;
-                let seen = self.read_placeholder(Placeholder::SeenSeq, Reader::read_varint)?;
-                self.fields.seen_seqs.push(seen);
+                let seen = self.read_placeholder(Placeholder::CausalContextSeq, Reader::read_varint)?;
+                self.fields.causal_context_seqs.push(seen);
             }
         }
         let created_ms = self.fields.created_hlc >> 16;
-        let stamp = self.read_placeholder(Placeholder::Stamp, |reader| reader.read_hlc(created_ms))?;
+        let stamp =
+            self.read_placeholder(Placeholder::WriteTimestamp, |reader| reader.read_hlc(created_ms))?;
         // The variable fields include only one timestamp, so all attribute writes must share it.
-        if self.has_stamp && self.fields.timestamp_hlc != stamp {
-            return Err(NO_SHAPE_ERROR);
+        if self.has_read_write_timestamp && self.fields.timestamp_hlc != stamp {
+            return Err(NO_REUSABLE_SHAPE_ERROR);
         }
         self.fields.timestamp_hlc = stamp;
-        self.has_stamp = true;
+        self.has_read_write_timestamp = true;
         self.split_value()
     }
 
@@ -218,36 +226,36 @@ impl<'a> FragmentSplitter<'a> {
         let head = self.reader.read_usize()?;
         // 0 encodes a removal, which has no value and stays in the shape.
         if head != 0 {
-            let value = self.reader.read_shared(head >> 2)?;
-            self.add_placeholder(start, Placeholder::Value(head as u8 & 3))?;
-            self.fields.values.push(value);
+            let value = self.reader.read_shared_bytes(head >> 2)?;
+            self.add_placeholder(start, Placeholder::AttributeValue(head as u8 & 3))?;
+            self.fields.attribute_values.push(value);
         }
         Ok(())
     }
 
     fn read_placeholder(
         &mut self,
-        gap: Placeholder,
+        placeholder: Placeholder,
         read: impl FnOnce(&mut Reader<'a>) -> Result<u64, DecodeError>,
     ) -> Result<u64, DecodeError> {
         let start = self.reader.position();
         let number = read(&mut self.reader)?;
-        self.add_placeholder(start, gap)?;
+        self.add_placeholder(start, placeholder)?;
         Ok(number)
     }
 
-    fn add_placeholder(&mut self, start: usize, gap: Placeholder) -> Result<(), DecodeError> {
+    fn add_placeholder(&mut self, start: usize, placeholder: Placeholder) -> Result<(), DecodeError> {
         self.reader.count_item()?;
         self.copy_literals_until(start);
-        let offset = u16::try_from(self.shape.literals.len()).map_err(|_| NO_SHAPE_ERROR)?;
-        self.shape.placeholders.push((offset, gap));
+        let offset = u16::try_from(self.shape.literal_bytes.len()).map_err(|_| NO_REUSABLE_SHAPE_ERROR)?;
+        self.shape.placeholders.push((offset, placeholder));
         self.consumed_offset = self.reader.position();
         Ok(())
     }
 
     fn copy_literals_until(&mut self, end: usize) {
         self.shape
-            .literals
+            .literal_bytes
             .extend_from_slice(self.fragment.get(self.consumed_offset..end).unwrap_or_default());
     }
 }

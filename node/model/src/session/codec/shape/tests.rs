@@ -19,9 +19,12 @@ fn writes_to_the_same_attribute_share_a_shape() {
     let (other_shape, mut other) =
         split_fragment(&encoded_fragment(900, 1 << 61, b"another one", 0), 900).unwrap();
     assert!(shape == other_shape);
-    assert_eq!((fields.seq, fields.timestamp_hlc, fields.values[0].as_ref()), (7, 1 << 62, b"one".as_ref()));
-    other.values = vec![Bytes::from_static(b"a third")];
-    assert_eq!(shape.fill(&other), encoded_fragment(900, 1 << 61, b"a third", 0));
+    assert_eq!(
+        (fields.write_seq, fields.timestamp_hlc, fields.attribute_values[0].as_ref()),
+        (7, 1 << 62, b"one".as_ref())
+    );
+    other.attribute_values = vec![Bytes::from_static(b"a third")];
+    assert_eq!(shape.fill_placeholders(&other), encoded_fragment(900, 1 << 61, b"a third", 0));
     assert!(shape != split_fragment(&encoded_fragment(7, 1 << 62, b"one", 5), 7).unwrap().0);
 }
 
@@ -33,7 +36,7 @@ fn mismatched_sequence_number_has_no_shape() {
 #[test]
 fn a_long_name_has_no_shape() {
     let mut body = Body::default();
-    let name = "n".repeat(LITERALS_BYTES_MAX);
+    let name = "n".repeat(TEMPLATE_LITERAL_BYTES_MAX);
     body.attributes.insert(
         name.as_str().into(),
         Register::default().write(Dot { origin: origin(1, 3), seq: 1 }, 1, None),
@@ -48,7 +51,7 @@ proptest! {
         for session in ReplicaSimulation::run(&history).states_and_fragments() {
             let fragment = session.encode();
             if let Some((shape, own)) = split_fragment(&fragment, seq) {
-                prop_assert_eq!(shape.fill(&own), fragment);
+                prop_assert_eq!(shape.fill_placeholders(&own), fragment);
             }
         }
     }
@@ -69,7 +72,7 @@ proptest! {
         }
         let bytes = Bytes::from(bytes);
         if let Some((shape, own)) = split_fragment(&bytes, 7) {
-            prop_assert_eq!(shape.fill(&own), bytes);
+            prop_assert_eq!(shape.fill_placeholders(&own), bytes);
         }
     }
 }

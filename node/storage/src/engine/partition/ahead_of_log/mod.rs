@@ -17,17 +17,17 @@ use crdts::CvRDT;
 use sojourn_model::session::epoch::covers;
 use sojourn_model::session::{Key, VersionVector};
 
-use crate::engine::codec::{Malformed, Reader, put_number, put_vector};
-use awaited::{AbandonedWrites, AwaitedWrites};
+use crate::engine::codec::{ByteReader, MalformedDataError, put_number, put_version_vector};
+use awaited::{AwaitedWrites, TimedOutWrites};
 
 /// The maximum number of records per partition for which missing log entries are tracked. At the limit, the
 /// record whose wait would time out first is no longer tracked.
-const RECORDS_MAX: usize = 1_024;
+const TRACKED_RECORDS_MAX: usize = 1_024;
 
 /// How long to wait for the log entry of a write that a record already contains. The wait restarts at
 /// startup. It is limited because an entry that was lost with its node never arrives, and requests whose
 /// causal tokens include that write would otherwise never succeed.
-const ENTRY_WAIT_MAX: Duration = Duration::from_secs(600);
+const LOG_ENTRY_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The writes that a partition's records contain although their log entries have not arrived yet. Such writes
 /// come from merging a peer's full state, and the partition's version vector does not cover them.
@@ -35,17 +35,17 @@ const ENTRY_WAIT_MAX: Duration = Duration::from_secs(600);
 /// In all methods, `received` is the partition's version vector.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct WritesAheadOfLog {
-    records: BTreeMap<Key, AwaitedWrites>,
+    awaited_by_record: BTreeMap<Key, AwaitedWrites>,
     /// The writes that an unfinished transfer (a copy of the partition from a peer) may have brought into any
     /// record.
-    transfer: Option<AwaitedWrites>,
-    abandoned: AbandonedWrites,
+    awaited_from_transfer: Option<AwaitedWrites>,
+    timed_out_writes: TimedOutWrites,
 }
 
 impl WritesAheadOfLog {
     /// Tracks the writes that merging a peer's full state brought into the record at `key`. The state
     /// contains every write to that record that `confirmed` covers, and no write that `seen` does not cover.
-    pub(super) fn record_merge(
+    pub(super) fn track_merged_state(
         &mut self,
         key: Key,
         (confirmed, seen): (&VersionVector, &VersionVector),
@@ -55,62 +55,76 @@ impl WritesAheadOfLog {
         if covers(received, seen) {
             return;
         }
-        self.expire_record(&key, received, now);
-        let ahead = self.abandoned.still_expected(seen, received);
+        self.prune_record_writes(&key, received, now);
+        let ahead = self.timed_out_writes.writes_still_expected(seen, received);
         if ahead.dots.is_empty() {
             return;
         }
-        if !self.records.contains_key(&key) {
-            self.evict_if_full(received, now);
+        if !self.awaited_by_record.contains_key(&key) {
+            self.evict_record_if_full(received, now);
         }
-        self.records.entry(key).or_default().add_writes(confirmed, &ahead, received, now);
+        self.awaited_by_record
+            .entry(key)
+            .or_default()
+            .start_awaiting_writes(confirmed, &ahead, received, now);
     }
 
     /// Tracks the writes in a batch of records that a peer has copied to this node. Call this before merging
     /// the batch. `seen` covers all writes that the records may contain.
-    pub(super) fn record_transfer(&mut self, seen: &VersionVector, received: &VersionVector, now: Duration) {
-        self.expire_transfer(received, now);
-        let ahead = self.abandoned.still_expected(seen, received);
+    pub(super) fn track_transfer(&mut self, seen: &VersionVector, received: &VersionVector, now: Duration) {
+        self.prune_transfer_writes(received, now);
+        let ahead = self.timed_out_writes.writes_still_expected(seen, received);
         if !ahead.dots.is_empty() {
-            self.transfer.get_or_insert_default().add_writes(&VersionVector::new(), &ahead, received, now);
+            self.awaited_from_transfer.get_or_insert_default().start_awaiting_writes(
+                &VersionVector::new(),
+                &ahead,
+                received,
+                now,
+            );
         }
     }
 
-    fn evict_if_full(&mut self, received: &VersionVector, now: Duration) {
-        if self.records.len() < RECORDS_MAX {
+    fn evict_record_if_full(&mut self, received: &VersionVector, now: Duration) {
+        if self.awaited_by_record.len() < TRACKED_RECORDS_MAX {
             return;
         }
-        self.expire_all(received, now);
-        if self.records.len() >= RECORDS_MAX {
-            let oldest =
-                self.records.iter().min_by_key(|(_, ahead)| ahead.latest_deadline()).map(|(key, _)| *key);
-            oldest.and_then(|oldest| self.records.remove(&oldest));
+        self.prune_all_awaited_writes(received, now);
+        if self.awaited_by_record.len() >= TRACKED_RECORDS_MAX {
+            let oldest = self
+                .awaited_by_record
+                .iter()
+                .min_by_key(|(_, ahead)| ahead.latest_deadline())
+                .map(|(key, _)| *key);
+            oldest.and_then(|oldest| self.awaited_by_record.remove(&oldest));
         }
     }
 
     /// Stops tracking the writes whose log entries have arrived or have timed out.
-    fn expire_all(&mut self, received: &VersionVector, now: Duration) {
-        self.expire_transfer(received, now);
-        self.records.retain(|_, ahead| ahead.retain_pending(received, now, &mut self.abandoned));
+    fn prune_all_awaited_writes(&mut self, received: &VersionVector, now: Duration) {
+        self.prune_transfer_writes(received, now);
+        self.awaited_by_record
+            .retain(|_, ahead| ahead.retain_pending_writes(received, now, &mut self.timed_out_writes));
     }
 
-    fn expire_transfer(&mut self, received: &VersionVector, now: Duration) {
-        self.transfer.take_if(|ahead| !ahead.retain_pending(received, now, &mut self.abandoned));
+    fn prune_transfer_writes(&mut self, received: &VersionVector, now: Duration) {
+        self.awaited_from_transfer
+            .take_if(|ahead| !ahead.retain_pending_writes(received, now, &mut self.timed_out_writes));
     }
 
     /// Stops tracking the writes whose log entries have arrived or have timed out. Checks only the writes of
     /// the record at `key`, and those of an unfinished transfer.
-    fn expire_record(&mut self, key: &Key, received: &VersionVector, now: Duration) {
-        self.expire_transfer(received, now);
-        let ahead = self.records.get_mut(key);
-        if ahead.is_some_and(|ahead| !ahead.retain_pending(received, now, &mut self.abandoned)) {
-            self.records.remove(key);
+    fn prune_record_writes(&mut self, key: &Key, received: &VersionVector, now: Duration) {
+        self.prune_transfer_writes(received, now);
+        let ahead = self.awaited_by_record.get_mut(key);
+        if ahead.is_some_and(|ahead| !ahead.retain_pending_writes(received, now, &mut self.timed_out_writes))
+        {
+            self.awaited_by_record.remove(key);
         }
     }
 
     /// Extends `seen` with the writes that the record at `key` may contain although their log entries have
     /// not arrived.
-    pub(super) fn add_writes_for_record(
+    pub(super) fn extend_vector_for_record(
         &mut self,
         key: &Key,
         seen: &mut VersionVector,
@@ -118,56 +132,60 @@ impl WritesAheadOfLog {
         now: impl FnOnce() -> Duration,
     ) {
         // Fast path: usually nothing is ahead of the log, and the clock does not have to be read.
-        if self.transfer.is_none() && !self.records.contains_key(key) {
+        if self.awaited_from_transfer.is_none() && !self.awaited_by_record.contains_key(key) {
             return;
         }
         let now = now();
-        self.expire_record(key, received, now);
-        let ahead = self.transfer.iter().chain(self.records.get(key));
+        self.prune_record_writes(key, received, now);
+        let ahead = self.awaited_from_transfer.iter().chain(self.awaited_by_record.get(key));
         ahead.for_each(|ahead| seen.merge(ahead.pending_writes(received, now)));
     }
 
     /// Extends `seen` with the writes that any record of the partition may contain although their log entries
     /// have not arrived.
-    pub(super) fn add_writes_for_all_records(
+    pub(super) fn extend_vector_for_all_records(
         &self,
         seen: &mut VersionVector,
         received: &VersionVector,
         now: Duration,
     ) {
-        let ahead = self.transfer.iter().chain(self.records.values());
+        let ahead = self.awaited_from_transfer.iter().chain(self.awaited_by_record.values());
         ahead.for_each(|ahead| seen.merge(ahead.pending_writes(received, now)));
     }
 
     /// Returns `required` without the writes that the record at `key` is known to have received through a
     /// peer's full state. The remaining writes must have arrived as log entries for the record to satisfy
     /// `required`. Returns `None` if the record is not tracked.
-    pub(super) fn unconfirmed_writes(&self, key: &Key, required: &VersionVector) -> Option<VersionVector> {
-        let ahead = self.records.get(key)?;
+    pub(super) fn writes_not_known_in_record(
+        &self,
+        key: &Key,
+        required: &VersionVector,
+    ) -> Option<VersionVector> {
+        let ahead = self.awaited_by_record.get(key)?;
         let unconfirmed_writes =
-            required.dots.iter().filter(|(origin, seq)| ahead.confirmed.get(origin) < **seq);
+            required.dots.iter().filter(|(origin, seq)| ahead.known_contained_writes.get(origin) < **seq);
         Some(VersionVector { dots: unconfirmed_writes.map(|(origin, seq)| (*origin, *seq)).collect() })
     }
 
     /// Stops tracking a record that was removed.
     pub(super) fn remove_record(&mut self, key: &Key) {
-        self.records.remove(key);
+        self.awaited_by_record.remove(key);
     }
 
     /// Forgets which writes a record definitely contains, because the record was lost on disk. The writes
     /// that it may have contained stay tracked, because earlier readers may have seen them.
     pub(super) fn mark_record_lost(&mut self, key: &Key) {
-        if let Some(ahead) = self.records.get_mut(key) {
-            ahead.confirmed = VersionVector::new();
+        if let Some(ahead) = self.awaited_by_record.get_mut(key) {
+            ahead.known_contained_writes = VersionVector::new();
         }
     }
 
     /// Restarts the timeout of every log entry that has not arrived yet. Call this at startup, because the
     /// deadlines are not persisted.
     pub(in crate::engine) fn reset_deadlines(&mut self, now: Duration) {
-        self.transfer
+        self.awaited_from_transfer
             .iter_mut()
-            .chain(self.records.values_mut())
+            .chain(self.awaited_by_record.values_mut())
             .for_each(|ahead| ahead.reset_deadlines(now));
     }
 
@@ -180,16 +198,17 @@ impl WritesAheadOfLog {
         let awaited = |ahead: &AwaitedWrites| {
             Some(ahead.pending_writes(received, now)).filter(|seen| !seen.dots.is_empty())
         };
-        let transfer = self.transfer.as_ref().and_then(awaited);
+        let transfer = self.awaited_from_transfer.as_ref().and_then(awaited);
         out.push(u8::from(transfer.is_some()));
-        transfer.iter().for_each(|seen| put_vector(out, seen));
-        let records = self.records.iter().filter_map(|(key, ahead)| Some((key, ahead, awaited(ahead)?)));
+        transfer.iter().for_each(|seen| put_version_vector(out, seen));
+        let records =
+            self.awaited_by_record.iter().filter_map(|(key, ahead)| Some((key, ahead, awaited(ahead)?)));
         let records: Vec<_> = records.collect();
         put_number(out, records.len() as u64);
         for (key, ahead, seen) in records {
             out.extend_from_slice(&key.0);
-            put_vector(out, &ahead.confirmed);
-            put_vector(out, &seen);
+            put_version_vector(out, &ahead.known_contained_writes);
+            put_version_vector(out, &seen);
         }
     }
 
@@ -197,24 +216,24 @@ impl WritesAheadOfLog {
     ///
     /// # Errors
     /// Returns [`MalformedDataError`] if the input is not a valid encoding.
-    pub(super) fn decode(reader: &mut Reader) -> Result<Self, Malformed> {
+    pub(super) fn decode(reader: &mut ByteReader) -> Result<Self, MalformedDataError> {
         let mut ahead_of_log = Self::default();
         if reader.read_byte()? != 0 {
-            ahead_of_log.transfer =
+            ahead_of_log.awaited_from_transfer =
                 Some(AwaitedWrites::from_checkpoint(VersionVector::new(), reader.read_version_vector()?));
         }
         for _ in 0..reader.read_varint()? {
             let key = reader.read_key()?;
             let confirmed = reader.read_version_vector()?;
             let seen = reader.read_version_vector()?;
-            ahead_of_log.records.insert(key, AwaitedWrites::from_checkpoint(confirmed, seen));
+            ahead_of_log.awaited_by_record.insert(key, AwaitedWrites::from_checkpoint(confirmed, seen));
         }
         Ok(ahead_of_log)
     }
 }
 
 /// Returns the components of `vector` whose sequence numbers are higher than those in `received`.
-fn uncovered_part(vector: &VersionVector, received: &VersionVector) -> VersionVector {
+fn vector_part_ahead_of(vector: &VersionVector, received: &VersionVector) -> VersionVector {
     let uncovered_part = vector.dots.iter().filter(|(origin, seq)| received.get(origin) < **seq);
     VersionVector { dots: uncovered_part.map(|(origin, seq)| (*origin, *seq)).collect() }
 }

@@ -15,7 +15,7 @@ fn key(number: u16) -> Key {
 
 fn visible_writes(ahead: &mut WritesAheadOfLog, received: &VersionVector, now: Duration) -> VersionVector {
     let mut seen = received.clone();
-    ahead.add_writes_for_record(&key(1), &mut seen, received, || now);
+    ahead.extend_vector_for_record(&key(1), &mut seen, received, || now);
     seen
 }
 
@@ -24,21 +24,21 @@ fn tracks_record_until_its_entries_arrive() {
     let mut ahead = WritesAheadOfLog::default();
     let confirmed = vector(&[(1, 4)]);
     let all = vector(&[(1, 4), (2, 9)]);
-    ahead.record_merge(key(1), (&confirmed, &all), &vector(&[(1, 2)]), Duration::ZERO);
+    ahead.track_merged_state(key(1), (&confirmed, &all), &vector(&[(1, 2)]), Duration::ZERO);
     assert_eq!(
-        visible_writes(&mut ahead, &vector(&[(1, 3), (3, 1)]), ENTRY_WAIT_MAX / 2),
+        visible_writes(&mut ahead, &vector(&[(1, 3), (3, 1)]), LOG_ENTRY_WAIT_TIMEOUT / 2),
         vector(&[(1, 4), (2, 9), (3, 1)])
     );
     assert_eq!(
-        ahead.unconfirmed_writes(&key(1), &all),
+        ahead.writes_not_known_in_record(&key(1), &all),
         Some(vector(&[(2, 9)])),
         "it may have been read before"
     );
-    assert_eq!(ahead.unconfirmed_writes(&key(1), &confirmed), Some(vector(&[])));
-    assert_eq!(ahead.unconfirmed_writes(&key(2), &all), None);
+    assert_eq!(ahead.writes_not_known_in_record(&key(1), &confirmed), Some(vector(&[])));
+    assert_eq!(ahead.writes_not_known_in_record(&key(2), &all), None);
     let arrived = vector(&[(1, 5), (2, 9)]);
-    assert_eq!(visible_writes(&mut ahead, &arrived, ENTRY_WAIT_MAX / 2), arrived);
-    assert_eq!(ahead.unconfirmed_writes(&key(1), &all), None);
+    assert_eq!(visible_writes(&mut ahead, &arrived, LOG_ENTRY_WAIT_TIMEOUT / 2), arrived);
+    assert_eq!(ahead.writes_not_known_in_record(&key(1), &all), None);
 }
 
 #[test]
@@ -46,8 +46,8 @@ fn stops_waiting_for_entry_after_timeout() {
     let mut ahead = WritesAheadOfLog::default();
     let received = vector(&[]);
     let all = vector(&[(1, 4)]);
-    ahead.record_merge(key(1), (&all, &all), &received, Duration::ZERO);
-    assert_eq!(visible_writes(&mut ahead, &received, ENTRY_WAIT_MAX), received);
+    ahead.track_merged_state(key(1), (&all, &all), &received, Duration::ZERO);
+    assert_eq!(visible_writes(&mut ahead, &received, LOG_ENTRY_WAIT_TIMEOUT), received);
 }
 
 #[test]
@@ -56,21 +56,26 @@ fn full_tracker_drops_arrived_records_before_evicting_the_oldest() {
     let received = vector(&[]);
     let early = vector(&[(1, 1)]);
     let late = vector(&[(1, 2)]);
-    for number in 0..u16::try_from(RECORDS_MAX).unwrap() {
+    for number in 0..u16::try_from(TRACKED_RECORDS_MAX).unwrap() {
         let now = Duration::from_secs(u64::from(number == 7));
-        ahead.record_merge(key(number), (&late, &late), &received, now);
+        ahead.track_merged_state(key(number), (&late, &late), &received, now);
     }
-    ahead.record_merge(key(2_000), (&late, &late), &received, Duration::from_secs(2));
-    assert_eq!(ahead.records.len(), RECORDS_MAX);
+    ahead.track_merged_state(key(2_000), (&late, &late), &received, Duration::from_secs(2));
+    assert_eq!(ahead.awaited_by_record.len(), TRACKED_RECORDS_MAX);
     assert!(
-        ahead.unconfirmed_writes(&key(0), &late).is_none()
-            && ahead.unconfirmed_writes(&key(7), &late).is_some()
+        ahead.writes_not_known_in_record(&key(0), &late).is_none()
+            && ahead.writes_not_known_in_record(&key(7), &late).is_some()
     );
-    ahead.record_merge(key(2_000), (&late, &late), &received, Duration::from_secs(3));
-    assert_eq!(ahead.records.len(), RECORDS_MAX, "what is noted already needs no room");
-    ahead.record_merge(key(1), (&early, &early), &early, Duration::from_secs(3));
-    ahead.record_merge(key(2_001), (&vector(&[(2, 1)]), &vector(&[(2, 1)])), &late, Duration::from_secs(3));
-    assert_eq!(ahead.records.len(), 1, "all others have come");
+    ahead.track_merged_state(key(2_000), (&late, &late), &received, Duration::from_secs(3));
+    assert_eq!(ahead.awaited_by_record.len(), TRACKED_RECORDS_MAX, "what is noted already needs no room");
+    ahead.track_merged_state(key(1), (&early, &early), &early, Duration::from_secs(3));
+    ahead.track_merged_state(
+        key(2_001),
+        (&vector(&[(2, 1)]), &vector(&[(2, 1)])),
+        &late,
+        Duration::from_secs(3),
+    );
+    assert_eq!(ahead.awaited_by_record.len(), 1, "all others have come");
 }
 
 #[test]
@@ -79,13 +84,13 @@ fn encoding_keeps_only_awaited_writes() {
     let received = vector(&[(1, 2)]);
     let early = vector(&[(1, 2), (2, 3)]);
     let late = vector(&[(1, 2), (2, 9)]);
-    ahead.record_merge(key(1), (&early, &late), &received, Duration::ZERO);
-    ahead.record_merge(key(2), (&early, &early), &received, Duration::ZERO);
-    ahead.record_transfer(&vector(&[(3, 1)]), &received, Duration::ZERO);
+    ahead.track_merged_state(key(1), (&early, &late), &received, Duration::ZERO);
+    ahead.track_merged_state(key(2), (&early, &early), &received, Duration::ZERO);
+    ahead.track_transfer(&vector(&[(3, 1)]), &received, Duration::ZERO);
     let restored = |received: &VersionVector, now: Duration| {
         let mut bytes = Vec::new();
         ahead.encode(received, now, &mut bytes);
-        let mut reader = Reader::new(bytes.into());
+        let mut reader = ByteReader::new(bytes.into());
         let mut restored = WritesAheadOfLog::decode(&mut reader).unwrap();
         assert!(reader.is_empty());
         restored.reset_deadlines(Duration::ZERO);
@@ -93,35 +98,35 @@ fn encoding_keeps_only_awaited_writes() {
     };
     assert_eq!(restored(&received, Duration::ZERO), ahead);
     assert_eq!(
-        restored(&received, ENTRY_WAIT_MAX),
+        restored(&received, LOG_ENTRY_WAIT_TIMEOUT),
         WritesAheadOfLog::default(),
         "a start does not wait for it again"
     );
     let received = vector(&[(1, 2), (2, 3), (3, 1)]);
     let mut restored = restored(&received, Duration::ZERO);
-    assert_eq!((restored.records.len(), restored.transfer.is_some()), (1, false));
+    assert_eq!((restored.awaited_by_record.len(), restored.awaited_from_transfer.is_some()), (1, false));
     assert_eq!(
-        visible_writes(&mut restored, &received, ENTRY_WAIT_MAX / 2),
+        visible_writes(&mut restored, &received, LOG_ENTRY_WAIT_TIMEOUT / 2),
         vector(&[(1, 2), (2, 9), (3, 1)])
     );
     restored.mark_record_lost(&key(1));
-    assert_eq!(restored.unconfirmed_writes(&key(1), &late), Some(late), "the disk has lost it");
+    assert_eq!(restored.writes_not_known_in_record(&key(1), &late), Some(late), "the disk has lost it");
 }
 
 #[test]
 fn transfer_writes_apply_to_every_record() {
     let mut ahead = WritesAheadOfLog::default();
     let received = vector(&[(1, 2)]);
-    ahead.record_transfer(&vector(&[(1, 4)]), &received, Duration::ZERO);
-    ahead.record_transfer(&vector(&[(1, 3), (2, 1)]), &received, Duration::ZERO);
+    ahead.track_transfer(&vector(&[(1, 4)]), &received, Duration::ZERO);
+    ahead.track_transfer(&vector(&[(1, 3), (2, 1)]), &received, Duration::ZERO);
     let all = vector(&[(1, 4), (2, 1)]);
-    assert_eq!(visible_writes(&mut ahead, &received, ENTRY_WAIT_MAX / 2), all);
-    assert_eq!(ahead.unconfirmed_writes(&key(1), &all), None, "who knows which of them it has");
+    assert_eq!(visible_writes(&mut ahead, &received, LOG_ENTRY_WAIT_TIMEOUT / 2), all);
+    assert_eq!(ahead.writes_not_known_in_record(&key(1), &all), None, "who knows which of them it has");
     let mut all_seen = received.clone();
-    ahead.add_writes_for_all_records(&mut all_seen, &received, ENTRY_WAIT_MAX / 2);
+    ahead.extend_vector_for_all_records(&mut all_seen, &received, LOG_ENTRY_WAIT_TIMEOUT / 2);
     assert_eq!(all_seen, all);
     assert_eq!(
-        (visible_writes(&mut ahead, &received, ENTRY_WAIT_MAX), ahead.transfer),
+        (visible_writes(&mut ahead, &received, LOG_ENTRY_WAIT_TIMEOUT), ahead.awaited_from_transfer),
         (received, None),
         "or for ever"
     );
@@ -136,23 +141,23 @@ fn repeated_merges_do_not_extend_the_timeout() {
         let merge_and_read = |ahead: &mut WritesAheadOfLog, second_origin_seq: u64, now: Duration| {
             let all = vector(&[(1, 4), (2, second_origin_seq)]);
             match is_transfer {
-                true => ahead.record_transfer(&all, &received, now),
-                false => ahead.record_merge(key(1), (&all, &all), &received, now),
+                true => ahead.track_transfer(&all, &received, now),
+                false => ahead.track_merged_state(key(1), (&all, &all), &received, now),
             }
             visible_writes(ahead, &received, now)
         };
         assert_eq!(merge_and_read(&mut ahead, 1, Duration::ZERO), vector(&[(1, 4), (2, 1)]));
-        assert_eq!(merge_and_read(&mut ahead, 2, ENTRY_WAIT_MAX / 2), vector(&[(1, 4), (2, 2)]));
-        for now in [ENTRY_WAIT_MAX, ENTRY_WAIT_MAX + ENTRY_WAIT_MAX / 4] {
+        assert_eq!(merge_and_read(&mut ahead, 2, LOG_ENTRY_WAIT_TIMEOUT / 2), vector(&[(1, 4), (2, 2)]));
+        for now in [LOG_ENTRY_WAIT_TIMEOUT, LOG_ENTRY_WAIT_TIMEOUT + LOG_ENTRY_WAIT_TIMEOUT / 4] {
             assert_eq!(merge_and_read(&mut ahead, 2, now), vector(&[(2, 2)]), "the other was lost");
         }
         assert_eq!(
-            merge_and_read(&mut ahead, 3, ENTRY_WAIT_MAX * 9),
+            merge_and_read(&mut ahead, 3, LOG_ENTRY_WAIT_TIMEOUT * 9),
             vector(&[(2, 3)]),
             "its origin goes on"
         );
-        ahead.record_merge(key(2), (&lost, &lost), &received, ENTRY_WAIT_MAX);
-        assert!(!ahead.records.contains_key(&key(2)), "nor for another record");
+        ahead.track_merged_state(key(2), (&lost, &lost), &received, LOG_ENTRY_WAIT_TIMEOUT);
+        assert!(!ahead.awaited_by_record.contains_key(&key(2)), "nor for another record");
     }
 }
 
@@ -160,12 +165,17 @@ fn repeated_merges_do_not_extend_the_timeout() {
 fn abandoned_write_is_awaited_again_after_its_origin_advances() {
     let mut ahead = WritesAheadOfLog::default();
     let all = vector(&[(1, 4)]);
-    ahead.record_merge(key(1), (&all, &all), &vector(&[]), Duration::ZERO);
-    assert_eq!(visible_writes(&mut ahead, &vector(&[]), ENTRY_WAIT_MAX), vector(&[]));
+    ahead.track_merged_state(key(1), (&all, &all), &vector(&[]), Duration::ZERO);
+    assert_eq!(visible_writes(&mut ahead, &vector(&[]), LOG_ENTRY_WAIT_TIMEOUT), vector(&[]));
     let received = vector(&[(1, 1)]);
-    ahead.record_merge(key(1), (&all, &all), &received, ENTRY_WAIT_MAX);
-    assert_eq!(visible_writes(&mut ahead, &received, ENTRY_WAIT_MAX), all);
+    ahead.track_merged_state(key(1), (&all, &all), &received, LOG_ENTRY_WAIT_TIMEOUT);
+    assert_eq!(visible_writes(&mut ahead, &received, LOG_ENTRY_WAIT_TIMEOUT), all);
     let later = vector(&[(1, 5)]);
-    ahead.record_merge(key(1), (&later, &later), &received, ENTRY_WAIT_MAX + ENTRY_WAIT_MAX / 2);
-    assert_eq!(visible_writes(&mut ahead, &received, ENTRY_WAIT_MAX * 2), later);
+    ahead.track_merged_state(
+        key(1),
+        (&later, &later),
+        &received,
+        LOG_ENTRY_WAIT_TIMEOUT + LOG_ENTRY_WAIT_TIMEOUT / 2,
+    );
+    assert_eq!(visible_writes(&mut ahead, &received, LOG_ENTRY_WAIT_TIMEOUT * 2), later);
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use sojourn_model::session::{Dot, Origin, RetiredOrigins, VersionVector};
 
 use super::ranges::DotRanges;
-use crate::engine::codec::{Malformed, Reader, put_number, put_origin, put_vector};
+use crate::engine::codec::{ByteReader, MalformedDataError, put_number, put_origin, put_version_vector};
 
 /// The maximum number of sequence number ranges per partition for entries that arrived out of order. An entry
 /// that would need another range is dropped, and gossip delivers it later.
@@ -30,13 +30,13 @@ const SKIPPED_RANGES_MAX: usize = 1_024;
 /// How long this node reports an invalid log entry as missing, in milliseconds, so that a peer with an intact
 /// copy resends it. The time is limited because an entry that is corrupt on every node would otherwise be
 /// requested forever.
-const REJECTED_RESEND_WINDOW_MS: u64 = 20_000;
+const REJECTED_ENTRY_RESEND_WINDOW_MS: u64 = 20_000;
 
 /// The outcome of adding a write's ID (its dot) to the set of received writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::engine) enum AddOutcome {
+pub(in crate::engine) enum AddDotOutcome {
     /// The write had not been received before, and was added.
-    New,
+    Added,
     /// The write had already been received.
     Duplicate,
     /// The write was not added, because too many entries that arrived out of order are already being tracked.
@@ -47,36 +47,36 @@ pub(in crate::engine) enum AddOutcome {
 /// order, were invalid, or were skipped because no replica had them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct ReceivedDots {
-    contiguous: VersionVector,
+    contiguous_vector: VersionVector,
     /// The IDs of the writes that arrived while an earlier write from the same origin was still missing.
-    out_of_order: DotRanges,
+    out_of_order_dots: DotRanges,
     /// The IDs of the writes that were skipped because no replica has their log entries. `contiguous_vector`
     /// counts them as received.
-    skipped: DotRanges,
+    skipped_dots: DotRanges,
     /// The IDs of the writes whose log entries were invalid. They still count as received, so that they leave
     /// no gap. Each maps to the time of its rejection in milliseconds since the Unix epoch, or to 0 right
     /// after decoding.
-    rejected: BTreeMap<Dot, u64>,
+    rejected_at_ms_by_dot: BTreeMap<Dot, u64>,
     /// The past node incarnations that are no longer tracked individually, because every replica has all of
     /// their writes.
-    retired: RetiredOrigins,
+    retired_origins: RetiredOrigins,
     /// The last sequence number of each origin that was recently retired (removed from the version vector).
     /// It shows whether a given write from that origin was received or lost.
-    retired_last_seqs: VersionVector,
+    last_seqs_of_retired_origins: VersionVector,
 }
 
 impl ReceivedDots {
     /// Returns, for each origin (node incarnation), the sequence number up to which there is no gap. Invalid
     /// entries and entries that no replica had count as received.
-    pub(in crate::engine) fn contiguous(&self) -> &VersionVector {
-        &self.contiguous
+    pub(in crate::engine) fn contiguous_vector(&self) -> &VersionVector {
+        &self.contiguous_vector
     }
 
     /// Returns the version vector to send to peers. It equals [`Self::contiguous_vector`], except that it
     /// stops before entries that were recently rejected as invalid, so that peers resend them.
-    pub(in crate::engine) fn advertised(&self, now_ms: u64) -> VersionVector {
-        let mut advertised = self.contiguous.clone();
-        for dot in self.recently_rejected(now_ms) {
+    pub(in crate::engine) fn advertised_vector(&self, now_ms: u64) -> VersionVector {
+        let mut advertised = self.contiguous_vector.clone();
+        for dot in self.recently_rejected_dots(now_ms) {
             if dot.seq <= 1 {
                 advertised.dots.remove(&dot.origin);
             } else if advertised.get(&dot.origin) >= dot.seq {
@@ -88,131 +88,137 @@ impl ReceivedDots {
 
     /// Returns whether all writes in `required` were received. A recently rejected entry counts as missing,
     /// because a peer may still resend it.
-    pub(super) fn covers(&self, required: &VersionVector, now_ms: u64) -> bool {
-        self.missing_per_origin(&self.contiguous, required).next().is_none()
-            && self.recently_rejected(now_ms).all(|dot| dot.seq > required.get(&dot.origin))
+    pub(super) fn has_received_all(&self, required: &VersionVector, now_ms: u64) -> bool {
+        self.count_missing_per_origin(&self.contiguous_vector, required).next().is_none()
+            && self.recently_rejected_dots(now_ms).all(|dot| dot.seq > required.get(&dot.origin))
     }
 
     /// Returns how many of the writes in `required` this partition has not received. A write that follows a
     /// gap or a recently rejected entry also counts as missing.
-    pub(in crate::engine) fn missing_count(
+    pub(in crate::engine) fn count_missing_entries(
         &self,
         required: &VersionVector,
         now_ms: impl FnOnce() -> u64,
     ) -> u64 {
-        let advertised = (!self.rejected.is_empty()).then(|| self.advertised(now_ms()));
-        self.missing_per_origin(advertised.as_ref().unwrap_or(&self.contiguous), required)
+        let advertised = (!self.rejected_at_ms_by_dot.is_empty()).then(|| self.advertised_vector(now_ms()));
+        self.count_missing_per_origin(advertised.as_ref().unwrap_or(&self.contiguous_vector), required)
             .fold(0, u64::saturating_add)
     }
 
     /// Returns, for each origin in which `received` is behind `required`, the number of missing entries.
     /// Retired origins are left out, because every replica has all of their writes.
-    fn missing_per_origin(
+    fn count_missing_per_origin(
         &self,
         received: &VersionVector,
         required: &VersionVector,
     ) -> impl Iterator<Item = u64> {
         let behind = required.dots.iter().filter(|(origin, seq)| received.get(origin) < **seq);
         behind
-            .filter(|(origin, _)| !self.retired.contains(**origin))
+            .filter(|(origin, _)| !self.retired_origins.contains(**origin))
             .map(|(origin, seq)| seq - received.get(origin))
     }
 
     /// Returns the IDs of the entries that were rejected within the last `REJECTED_ENTRY_RESEND_WINDOW_MS`,
     /// and that the contiguous version vector covers.
-    fn recently_rejected(&self, now_ms: u64) -> impl Iterator<Item = &Dot> {
-        let recent =
-            self.rejected.iter().filter(move |(_, since_ms)| now_ms < **since_ms + REJECTED_RESEND_WINDOW_MS);
-        recent.map(|(dot, _)| dot).filter(|dot| dot.seq <= self.contiguous.get(&dot.origin))
+    fn recently_rejected_dots(&self, now_ms: u64) -> impl Iterator<Item = &Dot> {
+        let recent = self
+            .rejected_at_ms_by_dot
+            .iter()
+            .filter(move |(_, since_ms)| now_ms < **since_ms + REJECTED_ENTRY_RESEND_WINDOW_MS);
+        recent.map(|(dot, _)| dot).filter(|dot| dot.seq <= self.contiguous_vector.get(&dot.origin))
     }
 
     /// Returns the highest sequence number received from each origin, ignoring gaps. A reader of this replica
     /// may have seen any of these writes, so its causal token must include them.
-    pub(in crate::engine) fn highest_received(&self) -> VersionVector {
-        let mut seen = self.contiguous.clone();
-        seen.dots.extend(self.out_of_order.highest_seqs());
+    pub(in crate::engine) fn highest_received_seqs(&self) -> VersionVector {
+        let mut seen = self.contiguous_vector.clone();
+        seen.dots.extend(self.out_of_order_dots.highest_seq_per_origin());
         seen
     }
 
     /// Returns whether the write `dot` was received and applied. That excludes invalid entries, and entries
     /// that were skipped because no replica had them.
     pub(in crate::engine) fn contains(&self, dot: Dot) -> bool {
-        self.is_accounted_for(dot) && !self.rejected.contains_key(&dot) && !self.skipped.contains(dot)
+        self.counts_as_received(dot)
+            && !self.rejected_at_ms_by_dot.contains_key(&dot)
+            && !self.skipped_dots.contains(dot)
     }
 
     /// Returns whether the write `dot` counts as received. That includes invalid entries, entries that no
     /// replica had, and all writes of retired origins.
-    fn is_accounted_for(&self, dot: Dot) -> bool {
-        dot.seq <= self.contiguous.get(&dot.origin)
-            || self.out_of_order.contains(dot)
-            || self.retired.contains(dot.origin)
+    fn counts_as_received(&self, dot: Dot) -> bool {
+        dot.seq <= self.contiguous_vector.get(&dot.origin)
+            || self.out_of_order_dots.contains(dot)
+            || self.retired_origins.contains(dot.origin)
     }
 
     /// Returns whether any write is known to count as received without having been applied, because its entry
     /// was invalid or no replica had it.
-    pub(in crate::engine) fn has_rejected_or_skipped(&self) -> bool {
-        !self.rejected.is_empty() || self.skipped.range_count() > 0
+    pub(in crate::engine) fn has_rejected_or_skipped_entries(&self) -> bool {
+        !self.rejected_at_ms_by_dot.is_empty() || self.skipped_dots.range_count() > 0
     }
 
     /// Returns the lowest sequence number of `origin`, starting at `seq`, whose entry was received and
     /// applied.
     pub(in crate::engine) fn next_received_seq(&self, origin: Origin, mut seq: u64) -> Option<u64> {
         loop {
-            if seq > self.contiguous.get(&origin) {
-                seq = self.out_of_order.first_seq_from(origin, seq)?;
+            if seq > self.contiguous_vector.get(&origin) {
+                seq = self.out_of_order_dots.first_seq_at_or_after(origin, seq)?;
             }
             let dot = Dot { origin, seq };
-            seq = match self.skipped.range_end(dot) {
+            seq = match self.skipped_dots.end_of_range_containing(dot) {
                 Some(last) => last.checked_add(1)?,
-                None if self.rejected.contains_key(&dot) => seq.checked_add(1)?,
+                None if self.rejected_at_ms_by_dot.contains_key(&dot) => seq.checked_add(1)?,
                 None => return Some(seq),
             };
         }
     }
 
     /// Returns the first range of missing sequence numbers of each origin, as `(origin, first, last)`.
-    pub(in crate::engine) fn first_gaps(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
-        self.out_of_order
-            .lowest_ranges()
-            .map(|(origin, first, _)| (origin, self.contiguous.get(&origin) + 1, first - 1))
+    pub(in crate::engine) fn first_gap_per_origin(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
+        self.out_of_order_dots
+            .lowest_range_per_origin()
+            .map(|(origin, first, _)| (origin, self.contiguous_vector.get(&origin) + 1, first - 1))
     }
 
     /// Returns whether [`Self::add`] can track the write `dot`. Its sequence number must not be 0, and an
     /// out-of-order write must not exceed `OUT_OF_ORDER_RANGES_MAX`.
-    pub(in crate::engine) fn has_capacity_for(&self, dot: Dot) -> bool {
+    pub(in crate::engine) fn can_track_dot(&self, dot: Dot) -> bool {
         dot.seq > 0
-            && (self.out_of_order.range_count() < OUT_OF_ORDER_RANGES_MAX
-                || dot.seq <= self.contiguous.get(&dot.origin).saturating_add(1))
+            && (self.out_of_order_dots.range_count() < OUT_OF_ORDER_RANGES_MAX
+                || dot.seq <= self.contiguous_vector.get(&dot.origin).saturating_add(1))
     }
 
-    pub(in crate::engine) fn add(&mut self, dot: Dot) -> AddOutcome {
+    pub(in crate::engine) fn add(&mut self, dot: Dot) -> AddDotOutcome {
         // A rejected or skipped dot already counts toward the vector, but its entry is new to this replica.
-        if self.rejected.remove(&dot).is_some() || self.skipped.remove(dot) {
-            return AddOutcome::New;
+        if self.rejected_at_ms_by_dot.remove(&dot).is_some() || self.skipped_dots.remove(dot) {
+            return AddDotOutcome::Added;
         }
-        if self.is_accounted_for(dot) {
-            return AddOutcome::Duplicate;
+        if self.counts_as_received(dot) {
+            return AddDotOutcome::Duplicate;
         }
-        if !self.has_capacity_for(dot) {
-            return AddOutcome::NoCapacity;
+        if !self.can_track_dot(dot) {
+            return AddDotOutcome::NoCapacity;
         }
-        if dot.seq == self.contiguous.get(&dot.origin) + 1 || sojourn_model::injected_bug!(VectorSkipsHoles) {
-            self.contiguous.dots.insert(dot.origin, dot.seq);
+        if dot.seq == self.contiguous_vector.get(&dot.origin) + 1
+            || sojourn_model::injected_bug!(VectorSkipsHoles)
+        {
+            self.contiguous_vector.dots.insert(dot.origin, dot.seq);
         } else {
-            self.out_of_order.add(dot);
+            self.out_of_order_dots.add(dot);
         }
-        self.extend_contiguous(dot.origin);
-        AddOutcome::New
+        self.extend_contiguous_vector(dot.origin);
+        AddDotOutcome::Added
     }
 
     /// Marks the log entry of the write `dot` as invalid. The write still counts as received, so that it
     /// leaves no gap in the version vector.
     pub(in crate::engine) fn mark_rejected(&mut self, dot: Dot, now_ms: u64) {
-        if self.add(dot) == AddOutcome::New {
-            self.rejected.insert(dot, now_ms);
+        if self.add(dot) == AddDotOutcome::Added {
+            self.rejected_at_ms_by_dot.insert(dot, now_ms);
         }
-        if self.rejected.len() > REJECTED_DOTS_MAX {
-            self.rejected.pop_first();
+        if self.rejected_at_ms_by_dot.len() > REJECTED_DOTS_MAX {
+            self.rejected_at_ms_by_dot.pop_first();
         }
     }
 
@@ -220,68 +226,71 @@ impl ReceivedDots {
     /// accepted if they arrive later. Returns false if `gap` is not exactly the first missing range of its
     /// origin.
     pub(in crate::engine) fn skip_gap(&mut self, gap: (Origin, u64, u64)) -> bool {
-        if !self.first_gaps().any(|open| open == gap) {
+        if !self.first_gap_per_origin().any(|open| open == gap) {
             return false;
         }
         let (origin, first, last) = gap;
-        self.skipped.add_range(origin, first, last);
-        if self.skipped.range_count() > SKIPPED_RANGES_MAX {
-            self.skipped.remove_lowest();
+        self.skipped_dots.add_range(origin, first, last);
+        if self.skipped_dots.range_count() > SKIPPED_RANGES_MAX {
+            self.skipped_dots.remove_lowest_range();
         }
-        self.contiguous.dots.insert(origin, last);
-        self.extend_contiguous(origin);
+        self.contiguous_vector.dots.insert(origin, last);
+        self.extend_contiguous_vector(origin);
         true
     }
 
     /// Restarts the period in which peers are asked to resend each rejected entry. Call this at startup,
     /// because the rejection times are not persisted.
     pub(in crate::engine) fn restart_resend_windows(&mut self, now_ms: u64) {
-        self.rejected.values_mut().for_each(|since_ms| *since_ms = now_ms);
+        self.rejected_at_ms_by_dot.values_mut().for_each(|since_ms| *since_ms = now_ms);
     }
 
     /// Marks all writes in `other` as received. Call this after a peer has finished copying the partition's
     /// records to this node.
-    pub(in crate::engine) fn merge_transferred(&mut self, other: &VersionVector) {
-        self.rejected.retain(|dot, _| dot.seq > other.get(&dot.origin));
+    pub(in crate::engine) fn mark_transferred_writes_received(&mut self, other: &VersionVector) {
+        self.rejected_at_ms_by_dot.retain(|dot, _| dot.seq > other.get(&dot.origin));
         for (origin, seq) in &other.dots {
             // The count of retired entries is derived from the floors, which `retire` receives separately.
-            if *origin == Origin::RETIRED || self.retired.contains(*origin) {
+            if *origin == Origin::RETIRED || self.retired_origins.contains(*origin) {
                 continue;
             }
-            self.skipped.remove_up_to(*origin, *seq);
-            if *seq > self.contiguous.get(origin) {
-                self.contiguous.dots.insert(*origin, *seq);
-                self.extend_contiguous(*origin);
+            self.skipped_dots.remove_seqs_up_to(*origin, *seq);
+            if *seq > self.contiguous_vector.get(origin) {
+                self.contiguous_vector.dots.insert(*origin, *seq);
+                self.extend_contiguous_vector(*origin);
             }
         }
     }
 
     /// Advances the version vector for `origin` past the out-of-order entries that no longer have a gap
     /// before them.
-    fn extend_contiguous(&mut self, origin: Origin) {
-        let old_end = self.contiguous.get(&origin);
-        let new_end = self.out_of_order.absorb_into_prefix(origin, old_end);
+    fn extend_contiguous_vector(&mut self, origin: Origin) {
+        let old_end = self.contiguous_vector.get(&origin);
+        let new_end = self.out_of_order_dots.extend_contiguous_prefix(origin, old_end);
         if new_end > old_end {
-            self.contiguous.dots.insert(origin, new_end);
+            self.contiguous_vector.dots.insert(origin, new_end);
         }
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        put_vector(out, &self.contiguous);
-        self.out_of_order.encode(out);
-        self.skipped.encode(out);
-        put_number(out, self.rejected.len() as u64);
-        for dot in self.rejected.keys() {
+        put_version_vector(out, &self.contiguous_vector);
+        self.out_of_order_dots.encode(out);
+        self.skipped_dots.encode(out);
+        put_number(out, self.rejected_at_ms_by_dot.len() as u64);
+        for dot in self.rejected_at_ms_by_dot.keys() {
             put_origin(out, dot.origin);
             put_number(out, dot.seq);
         }
     }
 
-    pub(super) fn decode(reader: &mut Reader) -> Result<Self, Malformed> {
-        let mut vectors = Self { contiguous: reader.read_version_vector()?, ..Self::default() };
-        (vectors.out_of_order, vectors.skipped) = (DotRanges::decode(reader)?, DotRanges::decode(reader)?);
+    pub(super) fn decode(reader: &mut ByteReader) -> Result<Self, MalformedDataError> {
+        let mut vectors = Self { contiguous_vector: reader.read_version_vector()?, ..Self::default() };
+        (vectors.out_of_order_dots, vectors.skipped_dots) =
+            (DotRanges::decode(reader)?, DotRanges::decode(reader)?);
         for _ in 0..reader.read_varint()? {
-            vectors.rejected.insert(Dot { origin: reader.read_origin()?, seq: reader.read_varint()? }, 0);
+            vectors
+                .rejected_at_ms_by_dot
+                .insert(Dot { origin: reader.read_origin()?, seq: reader.read_varint()? }, 0);
         }
         Ok(vectors)
     }

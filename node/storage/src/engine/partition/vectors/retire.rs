@@ -4,15 +4,15 @@
 use sojourn_model::session::{Origin, RetiredOrigins, VersionVector};
 
 use super::ReceivedDots;
-use crate::engine::codec::{Malformed, Reader, put_vector};
+use crate::engine::codec::{ByteReader, MalformedDataError, put_version_vector};
 
 /// The maximum number of retired origins (past node incarnations that the version vector no longer lists)
 /// whose last sequence numbers are remembered.
-const LAST_SEQS_MAX: usize = 512;
+const REMEMBERED_RETIRED_ORIGINS_MAX: usize = 512;
 
 impl ReceivedDots {
-    pub(in crate::engine) fn retired(&self) -> &RetiredOrigins {
-        &self.retired
+    pub(in crate::engine) fn retired_origins(&self) -> &RetiredOrigins {
+        &self.retired_origins
     }
 
     /// Removes the past node incarnations that `floors` covers from the version vector, and returns whether
@@ -20,32 +20,46 @@ impl ReceivedDots {
     ///
     /// With `keeps_last_seqs`, each one's last sequence number is remembered.
     /// [`Self::collapse_retired_origins`] can then tell whether one of its writes was received or lost.
-    pub(in crate::engine) fn retire(&mut self, floors: &RetiredOrigins, keeps_last_seqs: bool) -> bool {
-        let before = self.retired.clone();
-        let is_exact = before.agrees_with_proposal(&self.contiguous, floors);
-        self.retired.merge(floors);
-        if self.retired == before {
+    pub(in crate::engine) fn retire_origins(
+        &mut self,
+        floors: &RetiredOrigins,
+        keeps_last_seqs: bool,
+    ) -> bool {
+        let before = self.retired_origins.clone();
+        let is_exact = before.agrees_with_proposal(&self.contiguous_vector, floors);
+        self.retired_origins.merge(floors);
+        if self.retired_origins == before {
             return false;
         }
-        for (origin, _) in
-            self.highest_received().dots.into_iter().filter(|(origin, _)| self.retired.contains(*origin))
+        for (origin, _) in self
+            .highest_received_seqs()
+            .dots
+            .into_iter()
+            .filter(|(origin, _)| self.retired_origins.contains(*origin))
         {
-            self.out_of_order.remove_up_to(origin, u64::MAX);
-            self.skipped.remove_up_to(origin, u64::MAX);
+            self.out_of_order_dots.remove_seqs_up_to(origin, u64::MAX);
+            self.skipped_dots.remove_seqs_up_to(origin, u64::MAX);
             // This replica's last sequence number is reliable only if it has exactly the entries that are
             // being retired.
-            if let Some(last) = self.contiguous.dots.remove(&origin).filter(|_| keeps_last_seqs && is_exact) {
-                self.retired_last_seqs.dots.insert(origin, last);
+            if let Some(last) =
+                self.contiguous_vector.dots.remove(&origin).filter(|_| keeps_last_seqs && is_exact)
+            {
+                self.last_seqs_of_retired_origins.dots.insert(origin, last);
             }
         }
-        while self.retired_last_seqs.dots.len() > LAST_SEQS_MAX {
+        while self.last_seqs_of_retired_origins.dots.len() > REMEMBERED_RETIRED_ORIGINS_MAX {
             // Incarnations grow by about the same step on every node, so the lowest incarnation is among the
             // oldest.
-            let oldest = self.retired_last_seqs.dots.keys().copied().min_by_key(|origin| origin.incarnation);
-            oldest.and_then(|oldest| self.retired_last_seqs.dots.remove(&oldest));
+            let oldest = self
+                .last_seqs_of_retired_origins
+                .dots
+                .keys()
+                .copied()
+                .min_by_key(|origin| origin.incarnation);
+            oldest.and_then(|oldest| self.last_seqs_of_retired_origins.dots.remove(&oldest));
         }
-        self.rejected.retain(|dot, _| !self.retired.contains(dot.origin));
-        self.contiguous.dots.insert(Origin::RETIRED, self.retired.total_entries());
+        self.rejected_at_ms_by_dot.retain(|dot, _| !self.retired_origins.contains(dot.origin));
+        self.contiguous_vector.dots.insert(Origin::RETIRED, self.retired_origins.total_log_entries());
         true
     }
 
@@ -55,28 +69,29 @@ impl ReceivedDots {
     ///
     /// With `only_known`, an origin is replaced only if the write that `vector` names for it is known to have
     /// been received.
-    pub(in crate::engine) fn normalize(&self, vector: &mut VersionVector, only_known: bool) {
+    pub(in crate::engine) fn collapse_retired_origins(&self, vector: &mut VersionVector, only_known: bool) {
         let before = vector.dots.len();
         vector.dots.retain(|origin, seq| {
-            !self.retired.contains(*origin) || only_known && self.retired_last_seqs.get(origin) < *seq
+            !self.retired_origins.contains(*origin)
+                || only_known && self.last_seqs_of_retired_origins.get(origin) < *seq
         });
         if vector.dots.len() < before {
             let entries = vector.dots.entry(Origin::RETIRED).or_default();
-            *entries = self.retired.total_entries().max(*entries);
+            *entries = self.retired_origins.total_log_entries().max(*entries);
         }
     }
 
-    pub(in crate::engine::partition) fn encode_retired(&self, out: &mut Vec<u8>) {
-        put_vector(out, &self.retired.to_vector());
-        put_vector(out, &self.retired_last_seqs);
+    pub(in crate::engine::partition) fn encode_retired_origins(&self, out: &mut Vec<u8>) {
+        put_version_vector(out, &self.retired_origins.to_vector());
+        put_version_vector(out, &self.last_seqs_of_retired_origins);
     }
 
-    pub(in crate::engine::partition) fn decode_retired(
+    pub(in crate::engine::partition) fn decode_retired_origins(
         &mut self,
-        reader: &mut Reader,
-    ) -> Result<(), Malformed> {
-        self.retired = RetiredOrigins::from_vector(&reader.read_version_vector()?);
-        self.retired_last_seqs = reader.read_version_vector()?;
+        reader: &mut ByteReader,
+    ) -> Result<(), MalformedDataError> {
+        self.retired_origins = RetiredOrigins::from_vector(&reader.read_version_vector()?);
+        self.last_seqs_of_retired_origins = reader.read_version_vector()?;
         Ok(())
     }
 }

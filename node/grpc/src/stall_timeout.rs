@@ -16,10 +16,10 @@ use super::status::{Failure, Reason};
 /// How long a stream may go without being polled before it is closed as stalled. It is long enough for a
 /// person who pages through events. A stream that produces no messages is not polled either, so idle streams
 /// need keepalive messages.
-const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+const READER_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A stream that is shared between its reader and the task that detects a stall.
-struct MonitoredStream<T> {
+struct StallMonitoredStream<T> {
     /// The underlying stream, or `None` once it has been dropped because the reader stalled.
     messages: Mutex<Option<BoxStream<'static, Result<T, Status>>>>,
     poll_count: AtomicU64,
@@ -31,7 +31,7 @@ pub(super) fn with_stall_timeout<T: Send + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
     spawn: &dyn Spawn,
 ) -> impl Stream<Item = Result<T, Status>> + Send + 'static {
-    let monitored = Arc::new(MonitoredStream {
+    let monitored = Arc::new(StallMonitoredStream {
         messages: Mutex::new(Some(Box::pin(messages))),
         poll_count: AtomicU64::new(0),
     });
@@ -41,7 +41,7 @@ pub(super) fn with_stall_timeout<T: Send + 'static>(
     let watchdog = async move {
         let mut previous_polls = 0;
         loop {
-            tokio::time::sleep(STALL_TIMEOUT).await;
+            tokio::time::sleep(READER_STALL_TIMEOUT).await;
             let Some(monitored) = weak_monitored.upgrade() else { return };
             let current_polls = monitored.poll_count.load(Ordering::Relaxed);
             if current_polls == previous_polls {
@@ -61,7 +61,7 @@ pub(super) fn with_stall_timeout<T: Send + 'static>(
         }
         let message = format!(
             "the stream was closed to make room for others because the client read nothing for {} s",
-            STALL_TIMEOUT.as_secs()
+            READER_STALL_TIMEOUT.as_secs()
         );
         let stalled = Err(Failure::new(Reason::TimedOut, message).into_status());
         Poll::Ready((!std::mem::replace(&mut has_reported_stall, true)).then_some(stalled))
@@ -86,11 +86,11 @@ mod tests {
         });
         let mut reader = Box::pin(with_stall_timeout(messages, &TokioSpawn));
         for _ in 0..10 {
-            tokio::time::sleep(STALL_TIMEOUT / 2).await;
+            tokio::time::sleep(READER_STALL_TIMEOUT / 2).await;
             assert_eq!(reader.next().await.unwrap().unwrap(), 1);
         }
         assert_eq!(slots.available_permits(), 0, "who reads slowly keeps it");
-        tokio::time::sleep(3 * STALL_TIMEOUT).await;
+        tokio::time::sleep(3 * READER_STALL_TIMEOUT).await;
         assert_eq!(slots.available_permits(), 1);
         assert!(reader.next().await.unwrap().unwrap_err().message().contains("read nothing"));
         assert!(reader.next().await.is_none());

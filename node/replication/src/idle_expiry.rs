@@ -7,13 +7,13 @@ use sojourn_membership::{Membership, MembershipWatch};
 use sojourn_model::session::{Key, Partition, ReplicaId};
 
 use super::Consistency;
-use super::fetch::{FETCH_KEYS_MAX, PeerRecord, by_partition, read_from_quorum};
+use super::fetch::{KEYS_PER_FETCH_MAX, PeerRecord, group_keys_by_partition, read_from_quorum};
 use super::replica::Replica;
 
 /// Returns whether `me` is responsible for expiring the idle sessions of `partition`. Only the replica with
 /// the lowest ID is, which avoids duplicate work. No other replica takes over while it is down, because
 /// expiry needs a response from every replica anyway.
-fn is_lapse_coordinator(membership: &Membership, me: ReplicaId, partition: Partition) -> bool {
+fn is_idle_expiry_coordinator(membership: &Membership, me: ReplicaId, partition: Partition) -> bool {
     let replicas = membership.layout.write_replicas(partition);
     replicas.and_then(|replicas| replicas.values().flatten().min()) == Some(&me)
 }
@@ -24,7 +24,7 @@ fn is_lapse_coordinator(membership: &Membership, me: ReplicaId, partition: Parti
 /// Skips partitions in which this node is not the replica with the lowest ID. Also skips a batch of keys if
 /// any replica does not respond within `timeout`. `fetch_heads` returns a replica's newest layout version,
 /// and the metadata of its records for the keys.
-pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+pub async fn expire_idle_sessions<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
     membership: &MembershipWatch,
     me: ReplicaId,
@@ -33,11 +33,11 @@ pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>
     fetch_heads: impl Fn(ReplicaId, Vec<Key>) -> Answer,
 ) -> usize {
     let mut expired_count = 0;
-    let by_partition = by_partition(membership, keys);
+    let by_partition = group_keys_by_partition(membership, keys);
     for (partition, keys) in &by_partition {
-        for keys in keys.chunks(FETCH_KEYS_MAX) {
+        for keys in keys.chunks(KEYS_PER_FETCH_MAX) {
             // Check before every batch, because the layout may change during the fetches.
-            if !is_lapse_coordinator(&membership.borrow(), me, *partition) {
+            if !is_idle_expiry_coordinator(&membership.borrow(), me, *partition) {
                 break;
             }
             let fetch_heads = |replica| fetch_heads(replica, keys.to_vec());
@@ -48,7 +48,9 @@ pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>
                     .await
             };
             match heads {
-                Ok(heads) => expired_count += lapse_using_heads(engine, *partition, keys, &heads).await,
+                Ok(heads) => {
+                    expired_count += expire_if_idle_on_all_replicas(engine, *partition, keys, &heads).await
+                }
                 Err(shortfall) => {
                     sojourn_base::debug!(
                         partition = partition.0,
@@ -65,7 +67,7 @@ pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>
 /// Expires each session in `keys` that is idle according to the other replicas' session metadata in `heads`,
 /// and returns how many it expired. `heads` is the concatenation of the replicas' responses. Each response
 /// has one item per key, in the order of `keys`.
-async fn lapse_using_heads(
+async fn expire_if_idle_on_all_replicas(
     engine: &dyn Replica,
     partition: Partition,
     keys: &[Key],
@@ -82,4 +84,17 @@ async fn lapse_using_heads(
         }
     }
     expired_count
+}
+
+#[deprecated(note = "renamed to `expire_idle_sessions`")]
+#[doc(hidden)]
+pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+    engine: &dyn Replica,
+    membership: &MembershipWatch,
+    me: ReplicaId,
+    keys: Vec<Key>,
+    timeout: Duration,
+    fetch_heads: impl Fn(ReplicaId, Vec<Key>) -> Answer,
+) -> usize {
+    expire_idle_sessions(engine, membership, me, keys, timeout, fetch_heads).await
 }

@@ -3,17 +3,17 @@
 use http::header::SET_COOKIE;
 use http::{Response, StatusCode};
 
-use super::caching::mark_private;
+use super::caching::mark_response_private;
 use super::config::{OnEnded, SessionConfig};
-use super::cookie::{removal_header, set_cookie_header};
+use super::cookie::{build_cookie_removal_header, build_set_cookie_header};
 use super::error::{NotSaved, WebError};
-use super::state::{CookieChange, RequestState};
+use super::state::{CookieChange, RequestSessionState};
 
 /// Applies the session's outcome to the handler's response: reports a failed save, sets or removes the
 /// cookie, and adds caching headers.
 pub(super) fn finalize_response<B: Default>(
     config: &SessionConfig,
-    state: &RequestState,
+    state: &RequestSessionState,
     response: Response<B>,
 ) -> Response<B> {
     let mut response = match &state.save_failure {
@@ -24,18 +24,18 @@ pub(super) fn finalize_response<B: Default>(
         CookieChange::Keep => None,
         CookieChange::Set if !state.may_set_cookie() => None,
         CookieChange::Set => {
-            state.cookie_payload().and_then(|content| set_cookie_header(&config.cookie, &content))
+            state.cookie_payload().and_then(|payload| build_set_cookie_header(&config.cookie, &payload))
         }
-        CookieChange::Remove => removal_header(&config.cookie),
+        CookieChange::Remove => build_cookie_removal_header(&config.cookie),
     };
     let allows_shared_caching = state.allows_shared_caching && state.save_failure.is_none();
     if let Some(cookie) = cookie {
         response.headers_mut().append(SET_COOKIE, cookie);
         // Ignore `allow_shared_caching` here, because a shared cache would give this user's cookie to other
         // users.
-        mark_private(response.headers_mut(), "no-store");
-    } else if state.is_used && !allows_shared_caching {
-        mark_private(response.headers_mut(), "private");
+        mark_response_private(response.headers_mut(), "no-store");
+    } else if state.is_used_by_handler && !allows_shared_caching {
+        mark_response_private(response.headers_mut(), "private");
     }
     response
 }

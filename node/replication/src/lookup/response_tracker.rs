@@ -42,11 +42,11 @@ enum QueryState {
 
 /// Tracks which replicas of a partition have responded to one session lookup, grouped by region.
 #[derive(Clone, Debug, Default)]
-pub struct ReplicaPoll {
-    regions: BTreeMap<String, BTreeMap<ReplicaId, QueryState>>,
+pub struct ReplicaResponseTracker {
+    query_states_by_region: BTreeMap<String, BTreeMap<ReplicaId, QueryState>>,
 }
 
-impl ReplicaPoll {
+impl ReplicaResponseTracker {
     /// Creates a tracker in which only `me` has responded. Replicas for which `is_reachable` returns `false`
     /// count as failed from the start.
     #[must_use]
@@ -69,26 +69,26 @@ impl ReplicaPoll {
         let replicas = replicas.filter(|(region, replicas)| serves(region) && !replicas.is_empty());
         let regions =
             replicas.map(|(region, replicas)| (region.clone(), replicas.iter().map(initial_state).collect()));
-        Self { regions: regions.collect() }
+        Self { query_states_by_region: regions.collect() }
     }
 
     /// Returns the lookup result that applies before any replica is queried, which lists every region as
     /// unchecked.
     #[must_use]
     pub fn outcome_without_queries(&self) -> LookupMiss {
-        LookupMiss::Unasked(self.regions.keys().cloned().collect())
+        LookupMiss::Unasked(self.query_states_by_region.keys().cloned().collect())
     }
 
     /// Returns the replicas that have not responded yet.
     pub fn pending_replicas(&self) -> impl Iterator<Item = ReplicaId> {
-        let replicas = self.regions.values().flatten();
+        let replicas = self.query_states_by_region.values().flatten();
         replicas.filter(|(_, state)| **state == QueryState::Pending).map(|(replica, _)| *replica)
     }
 
     /// Records that a replica has responded, or has failed if `has_responded` is `false`.
     pub fn record_response(&mut self, replica: ReplicaId, has_responded: bool) {
         let outcome = if has_responded { QueryState::Responded } else { QueryState::Failed };
-        let state = self.regions.values_mut().find_map(|region| region.get_mut(&replica));
+        let state = self.query_states_by_region.values_mut().find_map(|region| region.get_mut(&replica));
         if let Some(state) = state {
             *state = outcome;
         }
@@ -96,7 +96,7 @@ impl ReplicaPoll {
 
     /// Returns the final outcome, or `None` while responses are still pending.
     #[must_use]
-    pub fn outcome(&self) -> Option<LookupMiss> {
+    pub fn final_outcome(&self) -> Option<LookupMiss> {
         self.pending_replicas().next().is_none().then(|| self.outcome_so_far())
     }
 
@@ -110,7 +110,7 @@ impl ReplicaPoll {
             has(QueryState::Responded) && !has(QueryState::Pending)
                 || sojourn_model::injected_bug!(SilenceIsADenial)
         };
-        let unchecked = self.regions.iter().filter(|(_, region)| !is_checked(region));
+        let unchecked = self.query_states_by_region.iter().filter(|(_, region)| !is_checked(region));
         let unchecked: Vec<String> = unchecked.map(|(name, _)| name.clone()).collect();
         if unchecked.is_empty() { LookupMiss::Everywhere } else { LookupMiss::Unasked(unchecked) }
     }
@@ -120,9 +120,9 @@ impl ReplicaPoll {
 #[doc(hidden)]
 pub type Unknown = LookupMiss;
 
-#[deprecated(note = "renamed to `ReplicaPoll`")]
+#[deprecated(note = "renamed to `ReplicaResponseTracker`")]
 #[doc(hidden)]
-pub type Poll = ReplicaPoll;
+pub type Poll = ReplicaResponseTracker;
 
 impl LookupMiss {
     #[deprecated(note = "renamed to `exclude_regions`")]
@@ -132,7 +132,7 @@ impl LookupMiss {
     }
 }
 
-impl ReplicaPoll {
+impl ReplicaResponseTracker {
     #[deprecated(note = "renamed to `outcome_without_queries`")]
     #[doc(hidden)]
     pub fn unasked(&self) -> LookupMiss {
@@ -158,6 +158,14 @@ impl ReplicaPoll {
     }
 }
 
+impl ReplicaResponseTracker {
+    #[deprecated(note = "renamed to `final_outcome`")]
+    #[doc(hidden)]
+    pub fn outcome(&self) -> Option<LookupMiss> {
+        self.final_outcome()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use sojourn_model::placement::RegionReplicas;
@@ -173,9 +181,9 @@ mod tests {
         Layout { version, partition_count: 1, partitions: vec![regions], ..Layout::default() }
     }
 
-    fn new_poll(down: &[u16]) -> ReplicaPoll {
+    fn new_poll(down: &[u16]) -> ReplicaResponseTracker {
         let layout = layout(1, &[("eu", &[1, 2]), ("us", &[3, 4])]);
-        ReplicaPoll::new(&layout, Partition(0), ME, |replica| !down.contains(&replica.0))
+        ReplicaResponseTracker::new(&layout, Partition(0), ME, |replica| !down.contains(&replica.0))
     }
 
     fn unchecked_regions(regions: &[&str]) -> LookupMiss {
@@ -188,22 +196,22 @@ mod tests {
         assert_eq!(poll.pending_replicas().collect::<Vec<_>>(), [ReplicaId(3), ReplicaId(4)]);
         poll.record_response(ReplicaId(3), true);
         assert_eq!(
-            (poll.outcome(), poll.outcome_so_far()),
+            (poll.final_outcome(), poll.outcome_so_far()),
             (None, unchecked_regions(&["us"])),
             "the other one may know it"
         );
         poll.record_response(ReplicaId(4), false);
-        assert_eq!(poll.outcome(), Some(LookupMiss::Everywhere));
+        assert_eq!(poll.final_outcome(), Some(LookupMiss::Everywhere));
     }
 
     #[test]
     fn region_without_responses_stays_unchecked() {
-        assert_eq!(new_poll(&[2, 3, 4]).outcome(), Some(unchecked_regions(&["us"])));
+        assert_eq!(new_poll(&[2, 3, 4]).final_outcome(), Some(unchecked_regions(&["us"])));
         let mut silent = new_poll(&[]);
         silent.record_response(ReplicaId(2), true);
         silent.record_response(ReplicaId(3), false);
         silent.record_response(ReplicaId(4), false);
-        assert_eq!(silent.outcome(), Some(unchecked_regions(&["us"])));
+        assert_eq!(silent.final_outcome(), Some(unchecked_regions(&["us"])));
         assert_eq!(silent.outcome_so_far().exclude_regions(|region| region == "us"), LookupMiss::Everywhere);
         assert_eq!(
             silent.outcome_without_queries().exclude_regions(|region| region == "us"),
@@ -215,13 +223,13 @@ mod tests {
     fn queries_new_replicas_but_not_regions_that_do_not_serve_yet() {
         let next = layout(2, &[("eu", &[1, 5]), ("us", &[3, 4]), ("ap", &[6])]);
         let change = layout(1, &[("eu", &[1, 2]), ("us", &[3, 4])]).with_next_layout(next);
-        let poll = ReplicaPoll::new(&change, Partition(0), ME, |_| true);
+        let poll = ReplicaResponseTracker::new(&change, Partition(0), ME, |_| true);
         assert_eq!(poll.pending_replicas().collect::<Vec<_>>(), [2, 5, 3, 4].map(ReplicaId));
     }
 
     #[test]
     fn single_node_cluster_needs_no_queries() {
-        let alone = ReplicaPoll::new(&layout(1, &[("eu", &[1])]), Partition(0), ME, |_| true);
-        assert_eq!(alone.outcome(), Some(LookupMiss::Everywhere));
+        let alone = ReplicaResponseTracker::new(&layout(1, &[("eu", &[1])]), Partition(0), ME, |_| true);
+        assert_eq!(alone.final_outcome(), Some(LookupMiss::Everywhere));
     }
 }

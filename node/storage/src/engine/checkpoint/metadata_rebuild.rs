@@ -14,7 +14,7 @@ use crate::store::{Store, StoreError, Tree};
 /// The number of records to read per scan.
 const RECORDS_PER_PAGE: usize = 256;
 
-pub(super) fn rebuild_metadata(
+pub(super) fn rebuild_partition_metadata(
     store: &dyn Store,
     partition: Partition,
 ) -> Result<PartitionMetadata, StoreError> {
@@ -22,11 +22,11 @@ pub(super) fn rebuild_metadata(
     let mut after = None;
     loop {
         let range = RecordKey::range(partition, after);
-        let page = salvage::scan(
+        let page = salvage::scan_tolerating_corruption(
             store,
             Tree::Records,
             (&range.from, &range.to),
-            RecordKey::BYTES,
+            RecordKey::ENCODED_BYTES,
             RECORDS_PER_PAGE,
         )?;
         if page.is_empty() {
@@ -38,7 +38,7 @@ pub(super) fn rebuild_metadata(
             let session =
                 state.and_then(|state| Session::decode(&state.into(), &DecodeLimits::default()).ok());
             if session.is_some_and(|session| session.liveness(0) == Liveness::Partial) {
-                metadata.partial_keys.insert(key);
+                metadata.partial_record_keys.insert(key);
             }
             metadata.digest.records += 1;
             after = Some(key);

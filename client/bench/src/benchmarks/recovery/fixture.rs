@@ -8,23 +8,23 @@ use sojourn_client::{Client, Durability, SessionId};
 use sojourn_toolkit::cluster::{EngineSection, NodeEntry};
 use sojourn_toolkit::error::CliError;
 
-use crate::SINGLE_REGION;
-use crate::args::{BenchArgs, Mix};
+use crate::DEFAULT_SINGLE_REGION;
+use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
 use crate::benchmarks::idle::procfs_unavailable_error;
 use crate::sessions::{self, LoginMode, SessionShape};
 use crate::targets::{ClientLibraryTarget, RequestTemplate};
-use crate::workload::{Measurement, Workload, Zipf};
+use crate::workload::{Workload, WorkloadMeasurement, ZipfDistribution};
 
 /// The number of concurrent workers in a write burst, which is enough to saturate the nodes.
-const BURST_CONCURRENCY: u32 = 640;
+const WRITE_BURST_CONCURRENCY: u32 = 640;
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A single-region cluster with sessions, whose last node the recovery benchmarks stop and restart.
 pub(super) struct RecoveryFixture {
     pub(super) cluster: BenchCluster,
     pub(super) client: Client,
-    pub(super) shape: SessionShape,
+    pub(super) session_shape: SessionShape,
     pub(super) session_ids: Arc<[SessionId]>,
 }
 
@@ -35,21 +35,27 @@ impl RecoveryFixture {
         sessions: usize,
         engine: EngineSection,
     ) -> Result<Self, CliError> {
-        let regions = SINGLE_REGION.map(String::from).to_vec();
+        let regions = DEFAULT_SINGLE_REGION.map(String::from).to_vec();
         let cluster =
             BenchCluster::start_with_engine_config(&BenchArgs { nodes, ..args.clone() }, regions, engine)
                 .await?;
         let client = cluster.connect_client(cluster.first_region()).await?;
-        let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
-        let session_ids =
-            sessions::create(&client, shape, sessions, args.callers as usize, LoginMode::Anonymous).await?;
-        let fixture = Self { cluster, client, shape, session_ids };
+        let session_shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
+        let session_ids = sessions::create_sessions(
+            &client,
+            session_shape,
+            sessions,
+            args.callers as usize,
+            LoginMode::Anonymous,
+        )
+        .await?;
+        let fixture = Self { cluster, client, session_shape, session_ids };
         fixture.wait_for_convergence().await?;
         Ok(fixture)
     }
 
     pub(super) fn last_node(&self) -> Result<&NodeEntry, CliError> {
-        self.cluster.state().nodes.last().ok_or_else(|| CliError::Failed("the cluster has no nodes".into()))
+        self.cluster.state().nodes.last().ok_or_else(|| CliError::Other("the cluster has no nodes".into()))
     }
 
     pub(super) async fn stop_last_node(&self) -> Result<(), CliError> {
@@ -67,11 +73,11 @@ impl RecoveryFixture {
 
     pub(super) async fn wait_for_convergence(&self) -> Result<(), CliError> {
         let has_converged = self.cluster.local_cluster()?.wait_for_convergence(CONVERGENCE_TIMEOUT).await;
-        has_converged.then_some(()).ok_or_else(|| CliError::Failed("the replicas did not converge".into()))
+        has_converged.then_some(()).ok_or_else(|| CliError::Other("the replicas did not converge".into()))
     }
 
     /// Calls `read_stat` with the process ID of `node`, and fails if the statistic is unavailable.
-    pub(super) async fn process_stat(
+    pub(super) async fn read_process_stat(
         &self,
         node: &NodeEntry,
         read_stat: fn(u32) -> Option<u64>,
@@ -87,17 +93,17 @@ impl RecoveryFixture {
         &self,
         args: &BenchArgs,
         burst_duration: Duration,
-    ) -> Result<Measurement, CliError> {
-        let keys = Arc::new(Zipf::new(self.session_ids.len(), 0.0));
+    ) -> Result<WorkloadMeasurement, CliError> {
+        let keys = Arc::new(ZipfDistribution::new(self.session_ids.len(), 0.0));
         let load = Workload {
-            concurrency: BURST_CONCURRENCY,
-            warmup: Duration::ZERO,
-            duration: burst_duration,
-            ..Workload::new(args, Mix::WRITES, keys)
+            concurrency: WRITE_BURST_CONCURRENCY,
+            warmup_duration: Duration::ZERO,
+            measurement_duration: burst_duration,
+            ..Workload::new(args, RequestMix::WRITES_ONLY, keys)
         };
         let template = RequestTemplate {
             session_ids: self.session_ids.clone(),
-            shape: self.shape,
+            session_shape: self.session_shape,
             durability: Durability::Buffered,
         };
         load.run(ClientLibraryTarget { client: self.client.clone(), template }, async || None).await

@@ -14,18 +14,18 @@ pub(crate) fn from_wire(error: v1::Error) -> Error {
         metadata: error.metadata,
         retry_after_ms: error.retry_after_ms,
     };
-    classify(Code::from_i32(error.code), details)
+    classify_by_reason(Code::from_i32(error.code), details)
 }
 
 /// Converts a gRPC status that a node returned into an `Error`.
 fn from_status(status: &Status) -> Error {
-    classify(status.code(), details::from_status(status))
+    classify_by_reason(status.code(), details::from_status(status))
 }
 
 /// Converts the failure of a connection or a whole stream into an `Error`. The result is retryable, unless
 /// the node denied this client access.
 pub(crate) fn from_stream_failure(status: &Status) -> Error {
-    match (from_status(status), root_cause(status)) {
+    match (from_status(status), root_cause_message(status)) {
         (error @ Error::PermissionDenied(_), _) => error,
         (_, Some(cause)) => Error::unavailable(cause),
         (error, None) if error.is_retryable() => error,
@@ -44,7 +44,7 @@ pub(crate) fn from_unary_failure(status: &Status) -> Error {
 }
 
 /// Returns the message of the innermost source error, which is more specific than "transport error".
-fn root_cause(status: &Status) -> Option<String> {
+fn root_cause_message(status: &Status) -> Option<String> {
     let mut cause = std::error::Error::source(status)?;
     while let Some(next) = cause.source() {
         cause = next;
@@ -54,7 +54,7 @@ fn root_cause(status: &Status) -> Option<String> {
 
 /// Chooses the `Error` variant from the node's reason code in `details`. Falls back to the gRPC status code
 /// if the reason has no variant of its own.
-fn classify(code: Code, details: Details) -> Error {
+fn classify_by_reason(code: Code, details: Details) -> Error {
     let details = Box::new(details);
     match details.reason.as_str() {
         "SESSION_NOT_FOUND" => Error::NotFound,

@@ -16,7 +16,7 @@ const NEGATIVE_CACHE_ENTRIES_MAX: usize = 8_192;
 /// A short-lived cache of the session IDs that no region knew at their last lookup.
 #[derive(Debug, Default)]
 pub(super) struct NegativeCache {
-    ids: BTreeSet<LookupKey>,
+    cached_keys: BTreeSet<LookupKey>,
     /// The cached IDs with their expiry times, oldest first.
     expiry_queue: VecDeque<(Duration, LookupKey)>,
 }
@@ -24,7 +24,7 @@ pub(super) struct NegativeCache {
 impl NegativeCache {
     pub(super) fn insert(&mut self, id: LookupKey, now: Duration) {
         self.evict_expired(now);
-        if self.ids.insert(id) {
+        if self.cached_keys.insert(id) {
             self.expiry_queue.push_back((now + NEGATIVE_CACHE_TTL, id));
         }
         if self.expiry_queue.len() > NEGATIVE_CACHE_ENTRIES_MAX {
@@ -34,7 +34,7 @@ impl NegativeCache {
 
     pub(super) fn contains(&mut self, id: &LookupKey, now: Duration) -> bool {
         self.evict_expired(now);
-        self.ids.contains(id)
+        self.cached_keys.contains(id)
     }
 
     fn evict_expired(&mut self, now: Duration) {
@@ -45,7 +45,7 @@ impl NegativeCache {
 
     fn evict_oldest(&mut self) {
         if let Some((_, id)) = self.expiry_queue.pop_front() {
-            self.ids.remove(&id);
+            self.cached_keys.remove(&id);
         }
     }
 }
@@ -59,7 +59,7 @@ mod tests {
     fn lookup_key(number: usize) -> LookupKey {
         let mut key = Key([0; 16]);
         key.0[..8].copy_from_slice(&number.to_be_bytes());
-        (key, SecretHash::FIRST)
+        (key, SecretHash::ORIGINAL_ID)
     }
 
     #[test]
@@ -81,7 +81,7 @@ mod tests {
         (0..2 * NEGATIVE_CACHE_ENTRIES_MAX)
             .for_each(|number| cache.insert(lookup_key(number), Duration::ZERO));
         assert_eq!(
-            (cache.ids.len(), cache.expiry_queue.len()),
+            (cache.cached_keys.len(), cache.expiry_queue.len()),
             (NEGATIVE_CACHE_ENTRIES_MAX, NEGATIVE_CACHE_ENTRIES_MAX)
         );
         assert!(!cache.contains(&lookup_key(0), Duration::ZERO));

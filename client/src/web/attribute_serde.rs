@@ -23,7 +23,7 @@ pub(super) fn decode_attribute<T: DeserializeOwned>(name: &str, value: &Value) -
     };
     let decoded = exact.or_else(|| serde_json::from_value(json::parse_attribute(value)?).ok());
     // Discard serde's error, because it may quote the value.
-    decoded.ok_or_else(|| WebError::decode(name))
+    decoded.ok_or_else(|| WebError::decode_failed(name))
 }
 
 /// Deserializes all attributes into one struct, skipping raw bytes. An attribute that is not a field of `T`
@@ -31,31 +31,31 @@ pub(super) fn decode_attribute<T: DeserializeOwned>(name: &str, value: &Value) -
 ///
 /// # Errors
 /// Fails if the attributes cannot be deserialized as `T`.
-pub(super) fn from_attributes<T: DeserializeOwned>(
+pub(super) fn deserialize_attributes<T: DeserializeOwned>(
     attributes: &BTreeMap<String, Value>,
 ) -> Result<T, WebError> {
     let fields =
         attributes.iter().filter_map(|(name, value)| Some((name.clone(), json::parse_attribute(value)?)));
     let fields = Json::Object(fields.collect());
-    serde_json::from_value(fields).map_err(|_| WebError::decode(short_type_name::<T>()))
+    serde_json::from_value(fields).map_err(|_| WebError::decode_failed(short_type_name::<T>()))
 }
 
 /// Serializes a struct into a map of its fields, omitting null values.
 ///
 /// # Errors
 /// Fails if `data` does not serialize as a JSON object.
-pub(super) fn to_fields<T: Serialize>(data: &T) -> Result<Map<String, Json>, WebError> {
+pub(super) fn serialize_to_fields<T: Serialize>(data: &T) -> Result<Map<String, Json>, WebError> {
     match serde_json::to_value(data) {
         Ok(Json::Object(mut fields)) => {
             fields.retain(|_, value| !value.is_null());
             Ok(fields)
         }
-        _ => Err(WebError::encode(short_type_name::<T>())),
+        _ => Err(WebError::encode_failed(short_type_name::<T>())),
     }
 }
 
 /// Extends `changes` with the writes and removals that turn `before` into `after`.
-pub(super) fn append_diff(
+pub(super) fn append_field_changes(
     mut changes: Changes,
     before: &Map<String, Json>,
     after: Map<String, Json>,
@@ -101,25 +101,27 @@ mod tests {
 
     #[test]
     fn deserializes_struct_from_attributes() {
-        let profile: Profile = from_attributes(&sample_attributes()).unwrap();
+        let profile: Profile = deserialize_attributes(&sample_attributes()).unwrap();
         assert_eq!(profile, Profile { theme: "dark".into(), coupon: Some(7), cart: Vec::new() });
-        assert_eq!(from_attributes::<Profile>(&BTreeMap::new()).unwrap(), Profile::default());
+        assert_eq!(deserialize_attributes::<Profile>(&BTreeMap::new()).unwrap(), Profile::default());
     }
 
     #[test]
     fn only_fields_that_changed_are_written() {
-        let mut profile: Profile = from_attributes(&sample_attributes()).unwrap();
-        let before = to_fields(&profile).unwrap();
-        assert!(append_diff(Changes::new(), &before, to_fields(&profile).unwrap()).is_empty());
+        let mut profile: Profile = deserialize_attributes(&sample_attributes()).unwrap();
+        let before = serialize_to_fields(&profile).unwrap();
+        assert!(
+            append_field_changes(Changes::new(), &before, serialize_to_fields(&profile).unwrap()).is_empty()
+        );
         (profile.coupon, profile.cart) = (None, vec!["tea".into()]);
-        let changes = append_diff(Changes::new(), &before, to_fields(&profile).unwrap());
+        let changes = append_field_changes(Changes::new(), &before, serialize_to_fields(&profile).unwrap());
         assert_eq!(changes, Changes::new().remove("coupon").set("cart", Value::json(r#"["tea"]"#)));
     }
 
     #[test]
     fn errors_do_not_quote_values() {
         let secret = BTreeMap::from([("theme".to_owned(), Value::json(r#"{"secret":1}"#))]);
-        let error = from_attributes::<Profile>(&secret).unwrap_err();
+        let error = deserialize_attributes::<Profile>(&secret).unwrap_err();
         assert_eq!(error.to_string(), r#"cannot deserialize "Profile" from the session"#);
         let error = decode_attribute::<u32>("pin", &Value::from("secret")).unwrap_err();
         assert!(!format!("{error} {error:?}").contains("secret"), "{error:?}");
@@ -128,6 +130,6 @@ mod tests {
 
     #[test]
     fn rejects_value_that_is_not_a_struct() {
-        assert!(matches!(to_fields(&[1, 2]), Err(WebError::Encode { .. })));
+        assert!(matches!(serialize_to_fields(&[1, 2]), Err(WebError::Encode { .. })));
     }
 }

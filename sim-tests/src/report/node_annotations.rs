@@ -1,7 +1,7 @@
 //! Draws the annotations on a node's timeline row: lost disk data, clock offsets, invalid log entries, and
 //! failures to exclude (fence) the node.
 
-use super::canvas::{BarStyle, Canvas};
+use super::canvas::{BarStyle, TimelineCanvas};
 use super::time::{TimeScale, format_offset_ms, format_time_us};
 use super::timeline::TimelineInput;
 use crate::plan::{NodeId, Plan};
@@ -20,32 +20,48 @@ pub(super) fn initial_clock_offset_label(plan: &Plan, node: NodeId) -> String {
 
 struct EventMarker {
     at_us: u64,
-    symbol: &'static str,
-    text: String,
-    count: u64,
+    svg_symbol_id: &'static str,
+    tooltip_text: String,
+    merged_event_count: u64,
 }
 
 /// Draws a symbol on a node's timeline row for each notable event, such as lost disk data. Identical events
 /// that would overlap share one symbol.
-pub(super) fn draw_event_markers(canvas: &mut Canvas, input: &TimelineInput<'_>, node: NodeId, y: u32) {
+pub(super) fn draw_event_markers(
+    canvas: &mut TimelineCanvas,
+    input: &TimelineInput<'_>,
+    node: NodeId,
+    y: u32,
+) {
     let mut marks: Vec<EventMarker> = Vec::new();
     for (at_us, event) in &input.outcome.timeline {
-        let Some(symbol) = symbol_for_event(event, node) else { continue };
-        let text = prose::describe_event(event, input.plan, input.names);
-        let previous = marks.iter_mut().rev().find(|mark| mark.symbol == symbol && mark.text == text);
+        let Some(svg_symbol_id) = symbol_for_event(event, node) else { continue };
+        let tooltip_text = prose::describe_event(event, input.plan, input.cluster_names);
+        let previous = marks
+            .iter_mut()
+            .rev()
+            .find(|mark| mark.svg_symbol_id == svg_symbol_id && mark.tooltip_text == tooltip_text);
         match previous {
             Some(mark)
-                if canvas.scale.position_ppm(*at_us) - canvas.scale.position_ppm(mark.at_us)
+                if canvas.time_scale.position_ppm(*at_us) - canvas.time_scale.position_ppm(mark.at_us)
                     < SYMBOL_SPACING_PPM_MIN =>
             {
-                mark.count += 1;
+                mark.merged_event_count += 1;
             }
-            _ => marks.push(EventMarker { at_us: *at_us, symbol, text, count: 1 }),
+            _ => {
+                marks.push(EventMarker { at_us: *at_us, svg_symbol_id, tooltip_text, merged_event_count: 1 })
+            }
         }
     }
-    for EventMarker { at_us, symbol, text, count } in marks {
-        let times = if count > 1 { format!(", {count} times") } else { String::new() };
-        canvas.draw_symbol(at_us, y, symbol, &format!("{text}{times}, at {}", format_time_us(at_us)));
+    for EventMarker { at_us, svg_symbol_id, tooltip_text, merged_event_count } in marks {
+        let times =
+            if merged_event_count > 1 { format!(", {merged_event_count} times") } else { String::new() };
+        canvas.draw_symbol(
+            at_us,
+            y,
+            svg_symbol_id,
+            &format!("{tooltip_text}{times}, at {}", format_time_us(at_us)),
+        );
     }
 }
 
@@ -62,36 +78,41 @@ fn symbol_for_event(event: &RunEvent, lane_node: NodeId) -> Option<&'static str>
 
 /// How large a node's clock offset is, relative to the maximum that the cluster permits.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum OffsetSeverity {
-    Small,
+enum ClockOffsetSeverity {
+    WithinHalfOfLimit,
     /// The clock offset is within the permitted maximum, but more than half of it.
-    Large,
+    OverHalfOfLimit,
     /// The clock offset exceeds the permitted maximum.
     OverLimit,
 }
 
-fn classify_offset(plan: &Plan, offset_ms: i64) -> OffsetSeverity {
+fn classify_clock_offset(plan: &Plan, offset_ms: i64) -> ClockOffsetSeverity {
     let permitted_ms = plan.shape.clock_offset_ms_max;
     match offset_ms.unsigned_abs() {
-        magnitude_ms if magnitude_ms > permitted_ms => OffsetSeverity::OverLimit,
-        magnitude_ms if magnitude_ms > permitted_ms / 2 => OffsetSeverity::Large,
-        _ => OffsetSeverity::Small,
+        magnitude_ms if magnitude_ms > permitted_ms => ClockOffsetSeverity::OverLimit,
+        magnitude_ms if magnitude_ms > permitted_ms / 2 => ClockOffsetSeverity::OverHalfOfLimit,
+        _ => ClockOffsetSeverity::WithinHalfOfLimit,
     }
 }
 
 /// Draws a thin bar under a node's timeline row for each period in which its clock was off by more than half
 /// of the permitted offset.
-pub(super) fn draw_clock_offsets(canvas: &mut Canvas, input: &TimelineInput<'_>, node: NodeId, y: u32) {
-    let name = input.names.node_name(node);
+pub(super) fn draw_clock_offsets(
+    canvas: &mut TimelineCanvas,
+    input: &TimelineInput<'_>,
+    node: NodeId,
+    y: u32,
+) {
+    let name = input.cluster_names.node_name(node);
     // The period's start time, its severity, and its largest offset in milliseconds.
-    let mut current_period: Option<(u64, OffsetSeverity, i64)> = None;
-    for (at_us, happening) in &input.outcome.timeline {
-        let RunEvent::NodeSampled { node: sampled_node, sample } = happening else { continue };
+    let mut current_period: Option<(u64, ClockOffsetSeverity, i64)> = None;
+    for (at_us, event) in &input.outcome.timeline {
+        let RunEvent::NodeSampled { node: sampled_node, sample } = event else { continue };
         if *sampled_node != node {
             continue;
         }
         let offset_ms = sample.clock_offset_ms;
-        let severity = classify_offset(input.plan, offset_ms);
+        let severity = classify_clock_offset(input.plan, offset_ms);
         match &mut current_period {
             Some((_, previous_severity, worst))
                 if *previous_severity == severity && worst.signum() == offset_ms.signum() =>
@@ -101,26 +122,26 @@ pub(super) fn draw_clock_offsets(canvas: &mut Canvas, input: &TimelineInput<'_>,
                 }
             }
             _ => {
-                draw_offset_period(canvas, current_period, *at_us, &name, y);
+                draw_clock_offset_period(canvas, current_period, *at_us, &name, y);
                 current_period = Some((*at_us, severity, offset_ms));
             }
         }
     }
-    draw_offset_period(canvas, current_period, input.outcome.simulated_us, &name, y);
+    draw_clock_offset_period(canvas, current_period, input.outcome.simulated_duration_us, &name, y);
 }
 
-fn draw_offset_period(
-    canvas: &mut Canvas,
-    period: Option<(u64, OffsetSeverity, i64)>,
+fn draw_clock_offset_period(
+    canvas: &mut TimelineCanvas,
+    period: Option<(u64, ClockOffsetSeverity, i64)>,
     to_us: u64,
     node: &str,
     y: u32,
 ) {
     let Some((from_us, severity, worst_ms)) = period else { return };
-    let class = match severity {
-        OffsetSeverity::Small => return,
-        OffsetSeverity::Large => "clock-large",
-        OffsetSeverity::OverLimit => "clock-forbidden",
+    let css_class = match severity {
+        ClockOffsetSeverity::WithinHalfOfLimit => return,
+        ClockOffsetSeverity::OverHalfOfLimit => "clock-large",
+        ClockOffsetSeverity::OverLimit => "clock-forbidden",
     };
     let offset_text = format_offset_ms(worst_ms);
     let title = format!(
@@ -128,13 +149,13 @@ fn draw_offset_period(
         format_time_us(from_us),
         format_time_us(to_us)
     );
-    canvas.draw_bar((from_us, to_us), (y, 3), &BarStyle { class, text: "", tooltip: &title });
-    let fits_on_left = canvas.scale.position_ppm(from_us)
+    canvas.draw_bar((from_us, to_us), (y, 3), &BarStyle { css_class, text: "", tooltip: &title });
+    let fits_on_left = canvas.time_scale.position_ppm(from_us)
         > TimeScale::label_width_ppm(&offset_text) + TimeScale::label_width_ppm("clock");
     let (anchor, dx) = if fits_on_left { ("end", "-5") } else { ("start", "5") };
     canvas.push_svg(format_args!(
         "<text class=\"clock-label\" x=\"{}\" dx=\"{dx}\" y=\"{}\" text-anchor=\"{anchor}\">clock {offset_text}</text>",
-        canvas.scale.x_percent(from_us),
+        canvas.time_scale.svg_x_percent(from_us),
         y - 4
     ));
 }

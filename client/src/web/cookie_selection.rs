@@ -1,7 +1,7 @@
 //! Selects the request's session among several cookies with the same name. Browsers also send cookies that
 //! were set for other domains and paths, without indicating their origin.
 
-use super::backend::{InvalidReason, SessionBackend, SessionLookup};
+use super::backend::{InvalidSessionReason, SessionBackend, SessionLookupResult};
 use super::cookie::{CookiePayload, RequestCookie};
 use super::state::LiveSession;
 use crate::error::Error;
@@ -9,7 +9,7 @@ use crate::model::Read;
 
 /// The result of looking up all session cookies in a request.
 pub(super) enum CookieSelection {
-    Live {
+    LiveSessionFound {
         session: Box<LiveSession>,
         /// True if the selected cookie was signed or encrypted with a key other than the newest, so it should
         /// be reissued.
@@ -18,7 +18,7 @@ pub(super) enum CookieSelection {
         other_cookies: Vec<CookiePayload>,
     },
     /// None of the cookies contains the ID of a live session.
-    Invalid(InvalidReason),
+    NoLiveSession(InvalidSessionReason),
 }
 
 impl SessionBackend {
@@ -28,25 +28,34 @@ impl SessionBackend {
     /// # Errors
     /// Fails if no session is known to be live and at least one could not be read.
     pub(super) async fn select_cookie(&self, cookies: Vec<RequestCookie>) -> Result<CookieSelection, Error> {
-        let mut reason = InvalidReason::NotFound;
+        let mut reason = InvalidSessionReason::NotFound;
         let mut failure = None;
         let mut other_cookies = Vec::new();
         let mut cookies = cookies.into_iter();
         while let Some(RequestCookie { payload, uses_old_key }) = cookies.next() {
-            match self.look_up(&payload).await {
-                Ok(SessionLookup::Live(read)) => {
+            match self.look_up_session(&payload).await {
+                Ok(SessionLookupResult::Live(read)) => {
                     other_cookies.extend(cookies.map(|cookies| cookies.payload));
-                    let Read { session, token, id_replaced, .. } = *read;
-                    let live = Box::new(LiveSession { id: payload.id, token, session, id_replaced });
-                    return Ok(CookieSelection::Live { session: live, uses_old_key, other_cookies });
+                    let Read { session, token: causal_token, id_replaced: is_id_replaced, .. } = *read;
+                    let live = Box::new(LiveSession {
+                        id: payload.session_id,
+                        causal_token,
+                        session,
+                        is_id_replaced,
+                    });
+                    return Ok(CookieSelection::LiveSessionFound {
+                        session: live,
+                        uses_old_key,
+                        other_cookies,
+                    });
                 }
-                Ok(SessionLookup::Invalid(this_reason)) => reason = reason.max(this_reason),
+                Ok(SessionLookupResult::Invalid(this_reason)) => reason = reason.max(this_reason),
                 Err(error) => {
                     other_cookies.push(payload);
                     failure.get_or_insert(error);
                 }
             }
         }
-        failure.map_or(Ok(CookieSelection::Invalid(reason)), Err)
+        failure.map_or(Ok(CookieSelection::NoLiveSession(reason)), Err)
     }
 }

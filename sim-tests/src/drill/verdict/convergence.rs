@@ -37,7 +37,7 @@ fn converged_at_us(timeline: &[(u64, RunEvent)], healed_us: u64) -> Option<u64> 
                 digests_by_node.remove(node);
             }
             RunEvent::NodeSampled { node, sample } if *at_us >= healed_us => {
-                digests_by_node.insert(*node, &sample.digests);
+                digests_by_node.insert(*node, &sample.digests_by_partition);
                 if running_nodes.iter().all(|node| digests_by_node.contains_key(node))
                     && digests_match(digests_by_node.values())
                 {
@@ -65,7 +65,7 @@ mod tests {
     use crate::record::NodeSample;
 
     fn sample_event(node: u16, digest: u128) -> RunEvent {
-        let sample = NodeSample { digests: [(0, digest)].into(), ..NodeSample::default() };
+        let sample = NodeSample { digests_by_partition: [(0, digest)].into(), ..NodeSample::default() };
         RunEvent::NodeSampled { node: NodeId(node), sample }
     }
 

@@ -1,19 +1,19 @@
 //! Shrinks a plan by removing faults and operations.
 
-use super::Shrinker;
+use super::PlanShrinker;
 use crate::plan::Plan;
 
-pub(super) fn remove_faults_and_operations(shrinker: &mut Shrinker<'_>) {
-    drop_chunks(shrinker, |plan| &mut plan.faults);
-    drop_chunks(shrinker, |plan| &mut plan.operations);
+pub(super) fn remove_faults_and_operations(shrinker: &mut PlanShrinker<'_>) {
+    remove_unneeded_elements(shrinker, |plan| &mut plan.faults);
+    remove_unneeded_elements(shrinker, |plan| &mut plan.operations);
     // Removing operations may have made more faults unnecessary.
-    drop_chunks(shrinker, |plan| &mut plan.faults);
+    remove_unneeded_elements(shrinker, |plan| &mut plan.faults);
 }
 
 /// Tries to remove elements from the list that `list` selects in the plan: first all of them, then halves,
 /// quarters and so on, down to single elements. Keeps each removal after which the plan still fails.
-fn drop_chunks<T>(shrinker: &mut Shrinker<'_>, list: impl Fn(&mut Plan) -> &mut Vec<T>) {
-    let length = |shrinker: &mut Shrinker<'_>| list(&mut shrinker.smallest_plan).len();
+fn remove_unneeded_elements<T>(shrinker: &mut PlanShrinker<'_>, list: impl Fn(&mut Plan) -> &mut Vec<T>) {
+    let length = |shrinker: &mut PlanShrinker<'_>| list(&mut shrinker.smallest_plan).len();
     let mut chunk = length(shrinker);
     while chunk > 0 && shrinker.has_runs_left() {
         let mut start = 0;

@@ -1,0 +1,121 @@
+//! Accumulates statistics and failures over many runs.
+
+use std::time::Duration;
+
+use sojourn_sim::coverage::FaultCoverage;
+use sojourn_sim::plan::{Level, Plan};
+use sojourn_sim::record::{RedisRequestCounts, RequestCounts, RunOutcome};
+use sojourn_sim::{RunError, RunFailure};
+
+use crate::cli::plan_source::replay_command_for_seed;
+
+/// A seed whose run failed.
+#[derive(Clone, Debug)]
+pub(crate) struct FailedSeed {
+    /// The seed that reproduces the failure.
+    pub(crate) seed: u64,
+    /// The invariant violation or panic that failed the run.
+    pub(crate) cause: RunFailure,
+}
+
+/// The combined statistics and failures of a batch of runs.
+pub(crate) struct BatchStats {
+    pub(crate) simulation_level: Level,
+    pub(crate) scenario_name: Option<String>,
+    pub(crate) completed_seed_count: u64,
+    pub(crate) total_simulated_us: u64,
+    /// The shortest simulated duration of any run, in microseconds, and the lowest number of faults that any
+    /// run started. `None` until a run has finished.
+    pub(crate) lowest_duration_us_and_fault_count: Option<(u64, u64)>,
+    pub(crate) started_fault_count: u64,
+    pub(crate) request_counts: RequestCounts,
+    pub(crate) redis_request_counts: RedisRequestCounts,
+    pub(crate) fault_coverage: FaultCoverage,
+    /// The number of runs that violated no invariant, but stopped before the final comparison of replicas.
+    /// That happens when a clock fault creates writes with future timestamps, which other nodes hold back.
+    pub(crate) early_ended_run_count: u64,
+    pub(crate) failed_seeds: Vec<FailedSeed>,
+}
+
+impl BatchStats {
+    /// Creates empty statistics for a batch of runs with the given simulation level and optional scenario
+    /// name.
+    pub(crate) fn new(simulation_level: Level, scenario_name: Option<String>) -> Self {
+        Self {
+            simulation_level,
+            scenario_name,
+            completed_seed_count: 0,
+            total_simulated_us: 0,
+            lowest_duration_us_and_fault_count: None,
+            started_fault_count: 0,
+            request_counts: RequestCounts::default(),
+            redis_request_counts: RedisRequestCounts::default(),
+            fault_coverage: FaultCoverage::default(),
+            early_ended_run_count: 0,
+            failed_seeds: Vec::new(),
+        }
+    }
+
+    /// Adds a run's result to the statistics. If the run failed, returns the line that reports the failure.
+    pub(crate) fn record_run(
+        &mut self,
+        seed: u64,
+        result: &Result<(Plan, RunOutcome), RunError>,
+    ) -> Option<String> {
+        self.completed_seed_count += 1;
+        if let Ok((_, outcome)) = result {
+            self.total_simulated_us += outcome.simulated_duration_us;
+            self.started_fault_count += outcome.started_fault_count;
+            let (us_min, faults_min) =
+                self.lowest_duration_us_and_fault_count.unwrap_or((u64::MAX, u64::MAX));
+            self.lowest_duration_us_and_fault_count = Some((
+                us_min.min(outcome.simulated_duration_us),
+                faults_min.min(outcome.started_fault_count),
+            ));
+            self.request_counts.succeeded_count += outcome.request_counts.succeeded_count;
+            self.request_counts.rejected_count += outcome.request_counts.rejected_count;
+            self.request_counts.unknown_outcome_count += outcome.request_counts.unknown_outcome_count;
+            self.redis_request_counts.add(&outcome.redis_counts);
+            self.fault_coverage.record_run(outcome);
+            self.early_ended_run_count +=
+                u64::from(outcome.has_deferred_writes && outcome.violation.is_none());
+        }
+        let cause = match result {
+            Ok((plan, outcome)) => RunFailure::from_outcome(plan, outcome)?,
+            Err(error) => error.into(),
+        };
+        let failure = FailedSeed { seed, cause };
+        let line = self.format_failed_seed(&failure);
+        self.failed_seeds.push(failure);
+        Some(line)
+    }
+
+    /// Formats a failing seed as one line that includes its replay command.
+    pub(crate) fn format_failed_seed(&self, failure: &FailedSeed) -> String {
+        let RunFailure { invariant_id, description } = &failure.cause;
+        let replay =
+            replay_command_for_seed(failure.seed, self.simulation_level, self.scenario_name.as_deref());
+        format!("seed {}: {invariant_id}: {description}; replay: {replay}", failure.seed)
+    }
+
+    /// Returns the number of seeds completed per minute of real time.
+    pub(crate) fn seeds_per_minute(&self, elapsed: Duration) -> f64 {
+        self.completed_seed_count as f64 * 60.0 / elapsed.as_secs_f64().max(1e-9)
+    }
+
+    /// Returns the number of simulated seconds per second of real time.
+    pub(crate) fn speedup_over_real_time(&self, elapsed: Duration) -> f64 {
+        self.total_simulated_us as f64 / 1e6 / elapsed.as_secs_f64().max(1e-9)
+    }
+
+    /// Returns the short status text for the progress display.
+    pub(crate) fn progress_status_line(&self, elapsed: Duration) -> String {
+        format!(
+            "{:.0} seeds/min, {:.0}x real time, {} faults injected, {} seeds failed",
+            self.seeds_per_minute(elapsed),
+            self.speedup_over_real_time(elapsed),
+            self.fault_coverage.injected_fault_count(),
+            self.failed_seeds.len()
+        )
+    }
+}
