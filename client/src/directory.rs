@@ -107,11 +107,11 @@ impl Client {
 
     /// Sends a request to the directory service, which manages principals and policies. Tries each node in
     /// turn, until one succeeds or returns an error that is not retryable.
-    pub(crate) async fn send_directory_request<Asked: Clone, T, F>(
+    pub(crate) async fn send_directory_request<Payload: Clone, T, F>(
         &self,
-        request: Asked,
+        request: Payload,
         settings: RequestSettings,
-        rpc: impl Fn(DirectoryRpcClient, tonic::Request<Asked>) -> F,
+        rpc: impl Fn(DirectoryRpcClient, tonic::Request<Payload>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,
@@ -121,12 +121,12 @@ impl Client {
 
     /// Sends a unary gRPC request to each of `nodes` in turn, until one succeeds, one returns an error that
     /// is not retryable, or the deadline passes.
-    pub(crate) async fn send_unary_with_failover<Node, Asked: Clone, T, F>(
+    pub(crate) async fn send_unary_with_failover<Node, Payload: Clone, T, F>(
         &self,
         nodes: Vec<Node>,
-        request: Asked,
+        request: Payload,
         settings: RequestSettings,
-        rpc: impl Fn(Node, tonic::Request<Asked>) -> F,
+        rpc: impl Fn(Node, tonic::Request<Payload>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,

@@ -235,7 +235,7 @@ impl Export {
 
 /// Lets the retry loop drive an export: each attempt tries to receive the next chunk.
 impl RetryableRequest for Export {
-    type Answer = pb::ExportChunk;
+    type Reply = pb::ExportChunk;
 
     async fn send_attempt(&mut self, number: u32) -> Result<pb::ExportChunk, AttemptError> {
         let chunk = self.receive_chunk(number).await;

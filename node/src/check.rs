@@ -11,7 +11,7 @@ use sojourn_config::Config;
 use sojourn_membership::{MembershipError, fetch_key_fingerprints};
 use sojourn_service::access::Grants;
 
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 /// How long to wait for a response from a seed, which is a node that this node contacts to join the cluster.
 const SEED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

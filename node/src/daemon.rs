@@ -18,10 +18,10 @@ use sojourn_storage::store::{EncryptedStore, SledStore, Store, check_and_upgrade
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 
-use crate::console;
 use crate::recover::recover_majority;
-use crate::run::{ProcessContext, RunError, run_in_process};
-use crate::{check, disk_watch, http_server, open_files, probes, supervisor, token_endpoints};
+use crate::run::{ProcessContext, run_in_process};
+use crate::run_error::RunError;
+use crate::{check, console, disk_watch, http_server, open_files, probes, supervisor, token_endpoints};
 
 /// The Sojourn server. Runs one node of a cluster.
 #[derive(Debug, Parser)]

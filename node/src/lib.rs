@@ -24,6 +24,7 @@ mod readiness;
 pub mod recover;
 mod reload;
 pub mod run;
+mod run_error;
 mod supervisor;
 mod token_endpoints;
 

@@ -4,7 +4,7 @@
 use sojourn_membership::MembershipHandle;
 use sojourn_storage::engine::{Engine, RollbackAction};
 
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 /// Waits for the engine to detect that this node was started from an old disk snapshot, and takes the
 /// required action. Returns only if the node must stop or restart.

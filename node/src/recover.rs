@@ -18,7 +18,7 @@ use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::cluster::v1::{GetStatusRequest, ListMembersRequest};
 use sojourn_storage::store::Store;
 
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 /// Recovers a cluster that has permanently lost its Raft majority, by removing the nodes named in `lost` from
 /// the membership in this node's data directory. Returns a report for the operator that says what was lost

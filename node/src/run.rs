@@ -7,23 +7,22 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::FusedFuture;
 use sojourn_base::env::Environment;
-use sojourn_base::security::keys::KeyError;
-use sojourn_base::security::{ClusterKey, NodeTls, PasswordStore, TlsError};
+use sojourn_base::security::{ClusterKey, NodeTls, PasswordStore};
 use sojourn_base::telemetry::{Counters, Logs, Readiness};
 use sojourn_base::transport::{
     ClientBufferBudget, PeerChannels, SharedListener, TlsChannels, TransportError, serve_while,
     serve_with_admission, startup_routes,
 };
-use sojourn_config::{Config, ConfigError};
+use sojourn_config::Config;
 use sojourn_grpc::{Api, ApiParts, Metrics, StreamShutdown, TokenEndpoints};
-use sojourn_membership::{LocalNode, MembershipError, MembershipHandle, StartupService};
+use sojourn_membership::{LocalNode, MembershipHandle, StartupService};
 use sojourn_model::tokens::TokenIssuer;
 use sojourn_redis::{RedisListener, RedisParts, RedisServer};
 use sojourn_replication::Replication;
-use sojourn_service::access::{AccessControl, Grants, GrantsError};
+use sojourn_service::access::{AccessControl, Grants};
 use sojourn_service::audit::AuditLog;
-use sojourn_storage::engine::{Engine, EngineConfig, EngineError};
-use sojourn_storage::store::{Store, StoreError};
+use sojourn_storage::engine::{Engine, EngineConfig};
+use sojourn_storage::store::Store;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -33,82 +32,10 @@ use crate::console::{Console, ConsoleParts};
 use crate::old_snapshot;
 use crate::readiness::{spawn_readiness_task, spawn_serving_state_reporter};
 use crate::reload::{CredentialReloader, WatchedFileHashes};
+pub use crate::run_error::RunError;
 
 /// How long to wait during shutdown for idle connections to close.
 const IDLE_CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// An error that prevents a node from starting, or that stops it early.
-#[derive(Debug, thiserror::Error)]
-pub enum RunError {
-    /// The configuration is invalid.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// A key file cannot be loaded.
-    #[error(transparent)]
-    Key(#[from] KeyError),
-    /// The TLS certificates cannot be loaded.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// The data directory cannot be opened or used.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// The node cannot join the cluster, or cannot remain a member.
-    #[error(transparent)]
-    Membership(#[from] MembershipError),
-    /// The storage engine failed to start.
-    #[error("cannot start the storage engine: {0}")]
-    Engine(#[from] EngineError),
-    /// The grants file, which defines the clients' permissions, is unreadable or invalid.
-    #[error("{file} (access.grants_file): {error}")]
-    Grants {
-        /// The path of the grants file.
-        file: String,
-        /// The problem with the grants file.
-        error: GrantsError,
-    },
-    /// The audit log cannot be opened.
-    #[error("{0}")]
-    Audit(String),
-    /// The gRPC address is in use or does not belong to this machine.
-    #[error("cannot listen on {address} (node.listen): {detail}")]
-    Listen {
-        /// The configured `node.listen` address.
-        address: String,
-        /// The operating system's error message.
-        detail: String,
-    },
-    /// The Redis port cannot be opened, or a Redis password file is unusable.
-    #[error("cannot serve Redis clients: {0}")]
-    Redis(String),
-    /// The password file of a client in `api.token_clients` cannot be used. These clients may introspect and
-    /// revoke access tokens.
-    #[error("{0}")]
-    TokenClients(String),
-    /// The gRPC server failed.
-    #[error(transparent)]
-    Transport(#[from] TransportError),
-    /// The problems that `sojournd --check` found.
-    #[error("{}", .0.join("\n"))]
-    Check(Vec<String>),
-    /// Either `sojournd --health` did not find a ready node, or the node cannot listen on its HTTP operations
-    /// port (`api.health_listen`).
-    #[error("{0}")]
-    Health(String),
-    /// Logging cannot be set up, for example because the log filter is invalid.
-    #[error("{0}")]
-    Logs(String),
-    /// The node was started from an old disk snapshot, and must restart to recover. It has already recorded
-    /// on disk what the next startup needs.
-    #[error("this node started from an old snapshot of its disk and must be restarted")]
-    RestartAfterDiskRollback,
-    /// The process needed to restart itself, but could not. It must be started again by a supervisor or an
-    /// operator.
-    #[error("the process cannot restart itself and must be started again: {0}")]
-    Anew(std::io::Error),
-    /// The async runtime or the signal handlers cannot be set up.
-    #[error("cannot start the async runtime: {0}")]
-    Runtime(String),
-}
 
 /// The state that a node shares with the process that runs it, such as its readiness, metrics and web
 /// console.

@@ -6,8 +6,7 @@ use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use tokio::sync::oneshot;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 /// Notifies systemd when the node first becomes ready, and sends watchdog pings if the watchdog is enabled.
 /// Never returns.

@@ -171,7 +171,7 @@ mod run {
 mod security {
     use sojourn_node::security::{
         ClusterKey, IdKeys, IdentityError, KeyFingerprint, NodeTls, PeerIdentity, TlsError, TlsFiles,
-        WARNING_DAYS, identity, keys, password_in, tls,
+        WARNING_DAYS, identity, keys, password_in, read_password, tls,
     };
 }
 
@@ -304,7 +304,7 @@ mod store_keys {
 mod telemetry {
     use sojourn_node::telemetry::{
         BOUNDS_US, Counters, Durations, LogEvent, LogEvents, LogFormat, Logs, Method, Observed, Readiness,
-        TelemetryConfig, TraceParent, Traces, cores, process_cpu_us, record_bytes, traces,
+        TelemetryConfig, TraceParent, Traces, cores, init_logs, process_cpu_us, record_bytes, traces,
     };
 }
 

@@ -3,7 +3,7 @@
 use crate::plan::Plan;
 use crate::prose::{ClusterNames, substitute_node_names};
 use crate::record::RunOutcome;
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 /// The reason that a run failed: an invariant violation or a panic.
 #[derive(Clone, Debug, PartialEq, Eq)]

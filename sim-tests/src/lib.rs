@@ -30,15 +30,18 @@ pub mod plan;
 pub mod plan_validation;
 pub mod prose;
 pub mod record;
+pub mod recorder;
 pub mod report;
 mod retry_policy;
 mod run;
+mod run_error;
 pub mod scenarios;
 pub mod shrink;
 
+pub use crate::run_error::RunError;
 pub use failure::RunFailure;
 pub use name_lookup::UnknownNameError;
 pub use plan::UNSUPPORTED_AT_FULL_LEVEL;
 #[cfg(feature = "planted-bugs")]
 pub use run::run_with_injected_bug;
-pub use run::{RunError, SIMULATION_THREAD_NAME, current_run_description, panic_message, run};
+pub use run::{SIMULATION_THREAD_NAME, current_run_description, panic_message, run};

@@ -5,27 +5,23 @@ use std::any::Any;
 use std::cell::RefCell;
 
 use crate::plan::{Level, Plan};
-use crate::record::{Recorder, RunOutcome};
+use crate::record::RunOutcome;
+use crate::recorder::Recorder;
+use crate::run_error::RunError;
 use crate::{core_level, full_level};
-
-/// The error for a run that could not finish, because the simulator itself failed or the simulated code
-/// panicked. Invariant violations are reported in `RunOutcome` instead.
-#[derive(Debug, thiserror::Error)]
-#[error("the simulation could not finish: {0}")]
-pub struct RunError(pub String);
 
 /// The name of every thread that runs a simulation. The panic hook uses it to recognize those threads.
 pub const SIMULATION_THREAD_NAME: &str = "simulation";
 
 thread_local! {
-    static PLAYED: RefCell<Option<String>> = const { RefCell::new(None) };
+    static CURRENT_RUN_DESCRIPTION: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// Returns the seed, scenario and level of the simulation that this thread is running, as text. Returns
 /// `None` outside a simulation thread.
 #[must_use]
 pub fn current_run_description() -> Option<String> {
-    PLAYED.with_borrow(Clone::clone)
+    CURRENT_RUN_DESCRIPTION.with_borrow(Clone::clone)
 }
 
 /// Runs the simulation that `plan` describes. It uses a new thread, so that no thread-local state carries
@@ -65,7 +61,7 @@ fn run_on_new_thread(
     let recorder = Recorder::new(plan, keep_timeline);
     let plan = plan.clone();
     let run = move || {
-        PLAYED.replace(Some(describe_run(&plan)));
+        CURRENT_RUN_DESCRIPTION.replace(Some(describe_run(&plan)));
         prepare();
         match plan.level {
             Level::Core => core_level::run(&plan, recorder),

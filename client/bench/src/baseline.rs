@@ -2,12 +2,10 @@
 
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::output::Table;
 
-use super::labels::display_label;
-use super::report::{BenchReport, format_number};
+use super::report::{BenchReport, MetricComparison};
 
 /// The results of an earlier benchmark run, parsed from its JSON output.
 #[derive(Debug, Default, Deserialize)]
@@ -32,14 +30,6 @@ struct BaselineWorkload {
 struct BaselineMetric {
     name: String,
     value: f64,
-}
-
-/// The value of one metric in an earlier run (`before`) and in the current run (`now`).
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct MetricComparison {
-    name: String,
-    before: f64,
-    now: f64,
 }
 
 impl BaselineReport {
@@ -88,19 +78,10 @@ fn metric_comparison(name: String, (before, now): (f64, f64)) -> MetricCompariso
     MetricComparison { name, before, now }
 }
 
-/// Formats the comparisons as a table that includes the ratio of each current value to its baseline.
-pub(crate) fn format_comparison_table(comparisons: &[MetricComparison]) -> Table {
-    let mut table = Table::new(["METRIC", "BEFORE", "NOW", "NOW / BEFORE"]);
-    for MetricComparison { name, before, now } in comparisons {
-        let ratio = if *before == 0.0 { "-".to_owned() } else { format_number(now / before) };
-        table.add_row([display_label(name), format_number(*before), format_number(*now), ratio]);
-    }
-    table
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::format_comparison_table;
 
     fn read_baseline(bytes: &[u8]) -> Result<BaselineReport, CliError> {
         let file = tempfile::NamedTempFile::new().unwrap();

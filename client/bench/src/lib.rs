@@ -31,7 +31,7 @@ use self::baseline::BaselineReport;
 use self::bench_cluster::BenchCluster;
 use self::benchmarks::{
     beyond_memory, churn, cross_region, footprint, large_sessions, lifecycle, memory, recovery,
-    redis_clients, replicas, scale, security_overhead, throughput,
+    redis_clients, replicas, scale, security_overhead, throughput, touches,
 };
 use self::report::BenchReport;
 use self::sessions::SessionShape;
@@ -85,7 +85,14 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
             None => start_multi_region_cluster(data_dir, args).await?,
         };
         let benchmark = async |report: &mut BenchReport| {
-            cross_region::CrossRegionBenchmarks::prepare(&cluster, args).await?.run(&progress, report).await;
+            let benchmarks = cross_region::CrossRegionBenchmarks::prepare(&cluster, args).await?;
+            benchmarks.run(&progress, report).await;
+            if args.selects_any(&[BenchmarkKind::Touches]) {
+                let title = "cross-region traffic per touch";
+                report
+                    .run_benchmark(&progress, title, async |report| touches::run(&benchmarks, report).await)
+                    .await;
+            }
             Ok(())
         };
         report.run_benchmark(&progress, "cross-region replication", benchmark).await;

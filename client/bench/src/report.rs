@@ -5,7 +5,6 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::baseline::{self, MetricComparison};
 use super::labels::display_label;
 use super::workload::WorkloadMeasurement;
 
@@ -144,7 +143,7 @@ impl BenchReport {
         output.print_table(&self.metric_table());
         if !self.compared.is_empty() {
             output.print_line("");
-            output.print_table(&baseline::format_comparison_table(&self.compared));
+            output.print_table(&format_comparison_table(&self.compared));
         }
         self.notes.iter().for_each(|note| output.print_note(note));
         for FailedBenchmark { part, error } in &self.failed {
@@ -201,6 +200,24 @@ pub(crate) fn format_number(value: f64) -> String {
         magnitude if magnitude >= 1.0 => format!("{value:.2}"),
         _ => format!("{value:.3}"),
     }
+}
+
+/// The value of one metric in an earlier run (`before`) and in the current run (`now`).
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(crate) struct MetricComparison {
+    pub(super) name: String,
+    pub(super) before: f64,
+    pub(super) now: f64,
+}
+
+/// Formats the comparisons as a table that includes the ratio of each current value to its baseline.
+pub(crate) fn format_comparison_table(comparisons: &[MetricComparison]) -> Table {
+    let mut table = Table::new(["METRIC", "BEFORE", "NOW", "NOW / BEFORE"]);
+    for MetricComparison { name, before, now } in comparisons {
+        let ratio = if *before == 0.0 { "-".to_owned() } else { format_number(now / before) };
+        table.add_row([display_label(name), format_number(*before), format_number(*now), ratio]);
+    }
+    table
 }
 
 #[cfg(test)]

@@ -36,7 +36,6 @@ use crate::retry::Backoff;
 use crate::routing::RouteTarget;
 use crate::runtime::{self, Environment};
 use crate::transport::Dialer;
-use crate::watch::WatchCall;
 use routes::Routes;
 
 /// A client for a Sojourn cluster. See the [crate documentation](crate) for an example.
@@ -213,26 +212,6 @@ impl Client {
     /// idle timeouts.
     pub fn batch_get(&self, namespace: &str, ids: &[SessionId]) -> BatchGetCall<'_> {
         BatchGetCall::new(self, namespace, ids)
-    }
-
-    /// Subscribes to a namespace's change feed, starting now or from a cursor. The feed reports sessions as
-    /// they are created, updated, rotated, revoked or expired. For each partition, the client prefers a
-    /// replica in its own region. The feed keeps the client's connections open until it is dropped.
-    ///
-    /// ```no_run
-    /// # async fn follow(client: sojourn_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// let mut watch = client.watch("shop").principal("ada").await?;
-    /// while let Some(events) = watch.next().await {
-    ///     for event in events? {
-    ///         println!("{event:?}");
-    ///     }
-    ///     std::fs::write("cursor", watch.cursor().to_bytes())?;
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn watch(&self, namespace: &str) -> WatchCall<'_> {
-        WatchCall::new(self, namespace)
     }
 
     pub(crate) fn settings_for_read(

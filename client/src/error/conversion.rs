@@ -3,8 +3,7 @@
 use sojourn_proto::session::v1;
 use tonic::{Code, Status};
 
-use super::details;
-use super::{Details, Error, Partial};
+use super::{Details, Error, Partial, details};
 
 /// Converts the protobuf error for a single request in a multiplexed stream or batch into an `Error`.
 pub(crate) fn from_wire(error: v1::Error) -> Error {

@@ -1,10 +1,14 @@
 //! Multiplexes many requests over one gRPC stream.
 
+mod error;
+mod limits;
 mod outgoing;
 mod state;
 mod stream;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::error::PipelineError;
+pub(crate) use self::limits::PipelineLimits;
 pub(crate) use outgoing::OutgoingBatches;
-pub(crate) use stream::{Pipeline, PipelineError, PipelineLimits};
+pub(crate) use stream::Pipeline;

@@ -6,7 +6,8 @@ use std::task::Waker;
 use sojourn_proto::session::v1::PipelineCall;
 use tokio::sync::oneshot;
 
-use super::stream::{PipelineLimits, PipelineResult};
+use super::error::PipelineResult;
+use super::limits::PipelineLimits;
 use crate::error::Error;
 
 /// The mutable state of one multiplexed request stream: its requests in flight and its send queue.

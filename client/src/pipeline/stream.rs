@@ -9,41 +9,17 @@ use std::task::Waker;
 use parking_lot::Mutex;
 use prost::Message;
 use sojourn_proto::session::v1::pipeline_call::Call;
-use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{PipelineCall, PipelineReply};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
+use super::error::{
+    PipelineError, PipelineResult, node_restarted_error, queue_full_error, request_too_large_error,
+};
+use super::limits::PipelineLimits;
 use super::state::{PipelineState, QueuedRequest, RequestSlot};
-use crate::error::{Details, Error};
+use crate::error::Error;
 use crate::trace;
-
-/// The size and concurrency limits of one multiplexed request stream.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PipelineLimits {
-    /// The maximum number of requests in flight.
-    pub(crate) in_flight_requests_max: usize,
-    /// The maximum size of the send queue, in bytes.
-    pub(crate) send_queue_bytes_max: usize,
-    /// The maximum size of one request, in bytes.
-    pub(crate) request_bytes_max: usize,
-    /// The maximum number of requests in one message.
-    pub(crate) requests_per_batch_max: usize,
-    /// The maximum total size of the requests in one message, in bytes. A larger request is sent in a message
-    /// of its own.
-    pub(crate) batch_bytes_max: usize,
-}
-
-/// The reason why a request got no response.
-#[derive(Clone, Debug)]
-pub(crate) enum PipelineError {
-    /// The request had no effect. It was never sent, or the node did not accept it.
-    NotExecuted(Error),
-    /// The request was sent, and the node may have executed it.
-    OutcomeUnknown(Error),
-}
-
-pub(super) type PipelineResult = Result<Reply, PipelineError>;
 
 /// Multiplexes requests over one gRPC stream, and matches responses to their callers. No method holds a lock
 /// across an `await`.
@@ -278,24 +254,4 @@ fn wake_writer(waker: Option<Waker>) {
     if let Some(waker) = waker {
         waker.wake();
     }
-}
-
-fn node_restarted_error() -> Error {
-    Error::unavailable("the node has restarted")
-}
-
-fn queue_full_error(bytes_max: usize) -> Error {
-    let message = format!("the send queue for this node is full (limit: {bytes_max} bytes)");
-    Error::Overloaded(Details::from_message(message))
-}
-
-fn request_too_large_error(bytes: usize, bytes_max: usize) -> Error {
-    let metadata =
-        [("field", "call".to_owned()), ("limit", bytes_max.to_string()), ("actual", bytes.to_string())];
-    Error::LimitExceeded(Box::new(Details {
-        message: format!("the request is {bytes} bytes; the limit is {bytes_max}"),
-        reason: "LIMIT_EXCEEDED".to_owned(),
-        metadata: metadata.map(|(name, value)| (name.to_owned(), value)).into(),
-        retry_after_ms: 0,
-    }))
 }

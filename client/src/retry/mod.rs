@@ -24,23 +24,21 @@ use crate::error::Error;
 /// number also implements this trait.
 pub(crate) trait RetryableRequest {
     /// The result of a successful attempt.
-    type Answer;
+    type Reply;
 
     /// Chooses a node and sends the request to it. Attempts are numbered from 1.
-    fn send_attempt(
-        &mut self,
-        number: u32,
-    ) -> impl Future<Output = Result<Self::Answer, AttemptError>> + Send;
+    fn send_attempt(&mut self, number: u32)
+    -> impl Future<Output = Result<Self::Reply, AttemptError>> + Send;
 }
 
-impl<Ask, Asked, Answer> RetryableRequest for Ask
+impl<SendFn, ReplyFuture, Reply> RetryableRequest for SendFn
 where
-    Ask: FnMut(u32) -> Asked,
-    Asked: Future<Output = Result<Answer, AttemptError>> + Send,
+    SendFn: FnMut(u32) -> ReplyFuture,
+    ReplyFuture: Future<Output = Result<Reply, AttemptError>> + Send,
 {
-    type Answer = Answer;
+    type Reply = Reply;
 
-    fn send_attempt(&mut self, number: u32) -> impl Future<Output = Result<Answer, AttemptError>> + Send {
+    fn send_attempt(&mut self, number: u32) -> impl Future<Output = Result<Reply, AttemptError>> + Send {
         self(number)
     }
 }
@@ -55,7 +53,7 @@ where
 pub(crate) async fn run_with_retries<A: RetryableRequest>(
     limits: RetryLimits<'_>,
     request: &mut A,
-) -> Result<A::Answer, Error> {
+) -> Result<A::Reply, Error> {
     let mut number = 1;
     let mut best_error = None::<AttemptError>;
     loop {
@@ -81,13 +79,13 @@ pub(crate) async fn run_with_retries<A: RetryableRequest>(
 ///
 /// # Errors
 /// Fails like [`run_with_retries`]. Also fails if `nodes` is empty.
-pub(crate) async fn try_each_node<Node, Asked, Answer>(
+pub(crate) async fn try_each_node<Node, ReplyFuture, Reply>(
     nodes: Vec<Node>,
     deadline: Option<Instant>,
-    mut send: impl FnMut(Node) -> Asked,
-) -> Result<Answer, Error>
+    mut send: impl FnMut(Node) -> ReplyFuture,
+) -> Result<Reply, Error>
 where
-    Asked: Future<Output = Result<Answer, AttemptError>> + Send,
+    ReplyFuture: Future<Output = Result<Reply, AttemptError>> + Send,
 {
     let attempts_max = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
     let limits = RetryLimits { attempts_max, deadline, backoff: None };

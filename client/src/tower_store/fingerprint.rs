@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use blake3::Hash;
 use serde_json::Value as Json;
 
-use super::record::{BASELINE_KEY, RecordData};
+use super::record_data::{BASELINE_KEY, RecordData};
 use crate::error::Error;
 use crate::model::{Changes, Value};
 

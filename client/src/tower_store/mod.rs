@@ -4,16 +4,16 @@ mod cookie_age;
 mod fingerprint;
 mod logout_retries;
 mod record;
+mod record_data;
 mod save_history;
 
 use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use tower_sessions::SessionStore;
 use tower_sessions::cookie::time::OffsetDateTime;
 use tower_sessions::session::{Id, Record};
-use tower_sessions::session_store;
+use tower_sessions::{SessionStore, session_store};
 
 use crate::client::Client;
 use crate::error::Error;

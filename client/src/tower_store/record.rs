@@ -1,24 +1,20 @@
 //! Converts between `tower-sessions` records and Sojourn sessions. Each record carries a copy of the content
 //! that was loaded (its baseline), so that a save can detect what the request changed.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 use tower_sessions::cookie::time::{Duration, OffsetDateTime};
 use tower_sessions::session::{Id, Record};
 
 use super::fingerprint::SessionFingerprint;
+use super::record_data::{BASELINE_KEY, RecordData};
 use crate::error::Error;
 use crate::model::{Changes, Session, Value, json};
 
-/// The reserved key under which a record's data carries a copy of the session as it was loaded (the
-/// baseline). This entry is never written to a node.
-pub(super) const BASELINE_KEY: &str = "sojourn.loaded";
 const BASELINE_DATA_FIELD: &str = "data";
 const BASELINE_ORIGINAL_ENCODINGS_FIELD: &str = "originals";
 const BASELINE_IDLE_TIMEOUT_FIELD: &str = "idle_timeout_ms";
-
-pub(super) type RecordData = HashMap<String, Json>;
 
 /// The session's content at the time a request loaded it. A save compares against this content to find what
 /// the request changed.

@@ -102,7 +102,7 @@ mod tests {
     use tower_sessions::cookie::time::OffsetDateTime;
     use tower_sessions::session::Id;
 
-    use super::super::record::RecordData;
+    use super::super::record_data::RecordData;
     use super::*;
 
     fn record_with_keys(key_count: usize) -> Record {

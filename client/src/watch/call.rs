@@ -130,3 +130,25 @@ impl<'c> IntoFuture for WatchCall<'c> {
         self.send().boxed()
     }
 }
+
+impl Client {
+    /// Subscribes to a namespace's change feed, starting now or from a cursor. The feed reports sessions as
+    /// they are created, updated, rotated, revoked or expired. For each partition, the client prefers a
+    /// replica in its own region. The feed keeps the client's connections open until it is dropped.
+    ///
+    /// ```no_run
+    /// # async fn follow(client: sojourn_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut watch = client.watch("shop").principal("ada").await?;
+    /// while let Some(events) = watch.next().await {
+    ///     for event in events? {
+    ///         println!("{event:?}");
+    ///     }
+    ///     std::fs::write("cursor", watch.cursor().to_bytes())?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn watch(&self, namespace: &str) -> WatchCall<'_> {
+        WatchCall::new(self, namespace)
+    }
+}

@@ -2,8 +2,7 @@
 
 use clap::error::ErrorKind;
 
-use crate::shell;
-use crate::{Error, Page, read_all_pages};
+use crate::{Error, Page, read_all_pages, shell};
 
 /// The project's binaries. Each has a test that checks its documented commands.
 pub const PROGRAMS: [&str; 3] = ["sojourn", "sojournd", "sojourn-sim"];

@@ -20,11 +20,10 @@ use tokio_stream::wrappers::WatchStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::diagnostics;
 use super::handler::RequestHandler;
 use super::keep_alive::with_keepalive_messages;
 use super::status::{Failure, Reason};
-use super::timeout;
+use super::{diagnostics, timeout};
 
 /// Describes the node's disk encryption key and session ID hashing keys, for status responses. It contains no
 /// key material.

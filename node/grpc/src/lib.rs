@@ -34,8 +34,7 @@ pub use metrics::Metrics;
 pub use services::{Api, ApiParts};
 pub use sojourn_replication::Broadcast;
 pub use stream_shutdown::StreamShutdown;
-pub use token_endpoints::ClientCredentials;
-pub use token_endpoints::{TokenEndpointError, TokenEndpoints};
+pub use token_endpoints::{ClientCredentials, TokenEndpointError, TokenEndpoints};
 
 pub use sojourn_base::status;
 

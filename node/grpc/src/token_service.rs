@@ -16,10 +16,9 @@ use sojourn_service::service::{self, Permit, RequestWaitReason};
 use tonic::{Request, Response, Status};
 
 use super::access::RequiresGrant;
-use super::convert;
 use super::handler::RequestHandler;
 use super::status::{Failure, Reason};
-use super::timeout;
+use super::{convert, timeout};
 
 const TOKEN_LIFETIME_MS_DEFAULT: u64 = 300_000;
 const TOKEN_LIFETIME_MS_MAX: u64 = 3_600_000;

@@ -10,12 +10,12 @@ use sojourn_model::session::ReplicaId;
 use tokio::sync::watch;
 
 use super::addresses::AddressExchange;
+use super::confirmed_peers::UnknownPeerVerifier;
 use super::disk::Disk;
 use super::log_store::RaftLogStore;
 use super::peers::{PeerClients, is_transient_error};
 use super::publish::FatalErrorSender;
 use super::raft_types::{Raft, RaftPeer, to_replica_id};
-use super::unknown_peers::UnknownPeerVerifier;
 use super::{
     Change, ChangeOutcome, ClusterState, LocalNode, Membership, MembershipConfig, MembershipError,
     MembershipWatch, NodeState,

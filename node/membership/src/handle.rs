@@ -14,8 +14,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::core::MembershipCore;
 use super::service::MembershipRpc;
-use super::{Change, ChangeOutcome, Membership, MembershipConfig, MembershipError, MembershipWatch};
-use super::{LocalNode, StartupService, start};
+use super::{
+    Change, ChangeOutcome, LocalNode, Membership, MembershipConfig, MembershipError, MembershipWatch,
+    StartupService, start,
+};
 
 /// A handle to this node's running membership service. Dropping the handle does not stop the service; call
 /// [`MembershipHandle::shutdown`].

@@ -17,10 +17,12 @@
 mod abstention;
 mod addresses;
 mod admission;
+mod announce;
 mod bootstrap;
 mod change;
 mod cluster_key;
 mod config;
+mod confirmed_peers;
 mod core;
 mod disk;
 mod election_backoff;

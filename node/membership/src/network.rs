@@ -69,14 +69,14 @@ impl RaftClient {
 
     /// Encodes and sends a Raft request, and decodes the response. An error from the peer's Raft instance is
     /// returned as a remote error. Any other failure is reported to openraft as an unreachable peer.
-    async fn send_request<Answer, E>(
+    async fn send_request<Reply, E>(
         &self,
         method: RaftMethod,
         request: &impl Serialize,
         option: &RPCOption,
-    ) -> Result<Answer, RaftRpcError<E>>
+    ) -> Result<Reply, RaftRpcError<E>>
     where
-        Answer: DeserializeOwned,
+        Reply: DeserializeOwned,
         E: std::error::Error + DeserializeOwned,
     {
         let unreachable = |error: &RaftRequestError| RPCError::Unreachable(Unreachable::new(error));
@@ -87,7 +87,7 @@ impl RaftClient {
             self.factory.stop_if_removed(&status);
             unreachable(&RaftRequestError(status.message().to_owned()))
         })?;
-        let response: Result<Answer, RaftError<u64, E>> = disk::decode_json(&response)
+        let response: Result<Reply, RaftError<u64, E>> = disk::decode_json(&response)
             .map_err(|error| unreachable(&RaftRequestError(error.to_string())))?;
         response.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target_raft_id, error)))
     }

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::announce::announce_local_node_once;
 use super::core::MembershipCore;
-use super::start::announce_local_node_once;
 use super::{JoinCandidate, MembershipError, NodeState, RecoveryGeneration, Refusal, join};
 
 /// How often a node checks whether it was removed from the cluster without being notified, as a multiple of

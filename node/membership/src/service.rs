@@ -17,10 +17,10 @@ use sojourn_proto::membership::v1::{
 use tonic::{Code, Request, Response, Status, async_trait};
 
 use super::addresses::encode_announcements;
+use super::confirmed_peers::CallerIdentity;
 use super::core::MembershipCore;
 use super::identity::encode_hex;
 use super::state::RecoveryGeneration;
-use super::unknown_peers::CallerIdentity;
 use super::{
     Change, ChangeOutcome, ClusterState, JoinCandidate, Membership, MembershipError, Node, NodeState,
     REPLICA_ID_MAX, Refusal, disk, zones,
@@ -144,15 +144,15 @@ impl MembershipService for MembershipRpc {
 impl MembershipRpc {
     /// Authenticates the sender of a Raft request, passes the decoded payload to `handle`, and encodes the
     /// result.
-    async fn handle_raft_request<Rpc, Answer>(
+    async fn handle_raft_request<Rpc, ReplyFuture>(
         &self,
         request: &Request<RaftRequest>,
-        handle: impl FnOnce(Rpc) -> Answer,
+        handle: impl FnOnce(Rpc) -> ReplyFuture,
     ) -> Result<Response<RaftResponse>, Status>
     where
         Rpc: DeserializeOwned,
-        Answer: Future,
-        Answer::Output: Serialize,
+        ReplyFuture: Future,
+        ReplyFuture::Output: Serialize,
     {
         let (name, region) = authenticate_node(request)?;
         self.check_cluster_id(&request.get_ref().cluster_id)?;

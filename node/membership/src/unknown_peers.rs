@@ -5,37 +5,19 @@
 //! so may a machine that never joined. This node therefore rejects the request and checks with another
 //! member. The peer retries shortly afterward.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
-use parking_lot::Mutex;
 use sojourn_model::session::ReplicaId;
+use sojourn_proto::cluster::v1::ListMembersRequest;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
-use sojourn_proto::cluster::v1::{self as pb, ListMembersRequest};
 
+use super::confirmed_peers::CallerIdentity;
 use super::core::MembershipCore;
 use super::peers::await_response_with_timeout;
 use super::raft_types::RaftPeer;
 use super::{Node, NodeState};
-
-/// The replica ID that a calling node claims, with the name and region from its certificate.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct CallerIdentity {
-    pub(super) claimed_replica_id: ReplicaId,
-    pub(super) name: String,
-    pub(super) region: String,
-}
-
-/// Tracks the peers that this node's own Raft log does not list yet, but that another member has confirmed as
-/// members. This node accepts Raft requests from them.
-#[derive(Debug, Default)]
-pub(super) struct UnknownPeerVerifier {
-    confirmed_peers: Mutex<BTreeSet<CallerIdentity>>,
-    /// Whether a background task is asking other members about an unknown peer. At most one such task runs at
-    /// a time, no matter how many requests unknown peers send.
-    is_verifying: AtomicBool,
-}
 
 impl MembershipCore {
     /// Returns whether another member has confirmed that `caller` belongs to the cluster.
@@ -102,17 +84,5 @@ impl MembershipCore {
             }
         }
         false
-    }
-}
-
-impl CallerIdentity {
-    fn matches_member(&self, member: &pb::Member) -> bool {
-        let is_member = matches!(
-            member.state(),
-            pb::NodeState::Joining | pb::NodeState::Active | pb::NodeState::Draining
-        );
-        is_member
-            && (member.replica_id, &member.name, &member.region)
-                == (u32::from(self.claimed_replica_id.0), &self.name, &self.region)
     }
 }

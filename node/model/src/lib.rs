@@ -20,7 +20,7 @@
 pub mod command;
 pub mod directory;
 pub mod feed;
-#[cfg(feature = "injected-bugs")]
+#[cfg(any(test, feature = "injected-bugs"))]
 pub mod injected_bugs;
 pub mod placement;
 pub mod session;

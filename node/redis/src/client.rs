@@ -168,7 +168,7 @@ impl ClientContext {
             );
         }
         for name in effects.deleted_keys {
-            shared.key_event_notifier.emit_del_event(self, &name);
+            shared.key_event_notifier.emit_del_event(self.namespace(), self.selected_database, &name);
         }
         for (name, at_ms) in effects.expiring_keys {
             shared.key_event_notifier.track_expiry(self.selected_database, name, at_ms);

@@ -6,12 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sojourn_service::access::Role;
-use sojourn_service::service::keys::KeyAccess;
 
-use super::channels::{EXPIRED_EVENT, PubSubBroker, PubSubMessage};
-use super::client::{ClientContext, WatchedVersions};
-use super::keyspace::Transaction;
+use super::channels::{PubSubBroker, PubSubMessage};
 
 /// The maximum number of keys that this node tracks in order to send their `expired` notifications.
 /// Additional keys still expire, but without a notification.
@@ -19,8 +15,6 @@ const TRACKED_EXPIRIES_MAX: usize = 200_000;
 /// The maximum total size of the key names that this node stores in order to send `expired` notifications, in
 /// bytes.
 const TRACKED_KEY_NAME_BYTES_MAX: usize = 32 << 20;
-/// The delay before a key's expiry is checked again after a failed read, in milliseconds.
-const EXPIRY_CHECK_RETRY_DELAY_MS: u64 = 1_000;
 
 /// A database number and a key name.
 type QualifiedKeyName = (u32, Bytes);
@@ -49,49 +43,31 @@ impl KeyEventNotifier {
         !self.pubsub_broker.has_no_subscribers()
     }
 
-    pub(super) fn emit_del_event(&self, client: &ClientContext, name: &Bytes) {
-        self.expiry_queue.lock().remove_key(&(client.selected_database, name.clone()));
-        self.publish_key_event(client, name, "del");
+    pub(super) fn emit_del_event(&self, namespace: &str, database: u32, name: &Bytes) {
+        self.expiry_queue.lock().remove_key(&(database, name.clone()));
+        self.publish_key_event(namespace, database, name, "del");
     }
 
     pub(super) fn track_expiry(&self, database: u32, name: Bytes, at_ms: u64) {
         self.expiry_queue.lock().insert_key((database, name), at_ms);
     }
 
-    /// Emits an `expired` notification for each key in the expiry queue whose expiry time has passed. Reads
-    /// each key first, because another node may have extended its TTL.
-    pub(super) async fn emit_expired_events(&self, internal_client: &ClientContext) {
-        let now_ms = internal_client.server_state.env.clock.wall_ms();
-        let candidates = self.expiry_queue.lock().pop_expired_keys(now_ms);
-        for (database, name) in candidates {
-            let client = internal_client.with_database(database);
-            let read = |keys: &mut Transaction<'_>| {
-                let key = keys.key_mut(&name);
-                Ok(key.exists().then(|| key.effective_expiry_ms()))
-            };
-            let access = KeyAccess { may_write: false, needs_cross_region_lookup: false, needs_locks: false };
-            let Ok(permit) = client.acquire_permit("PTTL", Role::Read) else { continue };
-            // The closure returns `None` if the key is gone, and `Some(None)` if it no longer has a TTL. A
-            // key with an extended TTL is tracked again.
-            match client
-                .run_transaction(&permit, [name.clone()], (access, None), &WatchedVersions::new(), read)
-                .await
-            {
-                Ok(Some(None)) => self.publish_key_event(&client, &name, EXPIRED_EVENT),
-                Ok(Some(Some(None))) => {}
-                Ok(Some(Some(Some(at_ms)))) => self.track_expiry(database, name, at_ms),
-                Ok(None) | Err(_) => self.track_expiry(database, name, now_ms + EXPIRY_CHECK_RETRY_DELAY_MS),
-            }
-        }
+    pub(super) fn pop_expired_keys(&self, now_ms: u64) -> Vec<QualifiedKeyName> {
+        self.expiry_queue.lock().pop_expired_keys(now_ms)
     }
 
-    fn publish_key_event(&self, client: &ClientContext, name: &Bytes, event: &'static str) {
-        let database = client.selected_database;
+    pub(super) fn publish_key_event(
+        &self,
+        namespace: &str,
+        database: u32,
+        name: &Bytes,
+        event: &'static str,
+    ) {
         let keyevent_message = (format!("__keyevent@{database}__:{event}").into(), name.clone());
         let keyspace_message =
             ([format!("__keyspace@{database}__:").as_bytes(), name].concat().into(), event.into());
         for (channel, payload) in [keyevent_message, keyspace_message] {
-            let message = PubSubMessage { namespace: client.namespace().to_owned(), channel, payload };
+            let message = PubSubMessage { namespace: namespace.to_owned(), channel, payload };
             if message.is_within_size_limits() {
                 self.pubsub_broker.publish(message);
             }

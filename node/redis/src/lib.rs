@@ -23,6 +23,7 @@ mod connection;
 mod discards;
 mod error;
 mod events;
+mod expired_keys;
 mod keyspace;
 mod listener;
 mod loading;

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use sojourn_base::env::Clock;
 use sojourn_base::status::Failure;
 use sojourn_service::access::Role;
 use sojourn_service::service::Permit;
-use sojourn_service::service::keys::KeyCount;
-
-use super::client::SharedServerState;
+use sojourn_service::service::keys::{KeyCount, KeyService};
 
 /// The minimum time for which the key counts in the `INFO` reply are cached. Caching avoids frequent
 /// recounts, because many clients send `INFO` each time they connect.
@@ -41,13 +40,17 @@ impl InfoStats {
 
     /// Returns the cached key counts, and refreshes them first if they have expired. Returns the old counts
     /// if another request is refreshing them, or if the refresh fails.
-    pub(super) async fn key_counts(&self, shared: &SharedServerState) -> KeyCounts {
-        let clock = &shared.env.clock;
+    pub(super) async fn key_counts(
+        &self,
+        clock: &dyn Clock,
+        key_service: &KeyService,
+        namespace_by_database: &[String],
+    ) -> KeyCounts {
         let start = clock.monotonic();
         if let Ok(mut refresh_at) = self.next_refresh_at.try_lock()
             && start >= *refresh_at
         {
-            if let Ok(counts) = count_keys(shared).await {
+            if let Ok(counts) = count_keys(key_service, namespace_by_database).await {
                 *self.cached_key_counts.lock() = counts;
             }
             *refresh_at = start
@@ -58,14 +61,17 @@ impl InfoStats {
     }
 }
 
-async fn count_keys(shared: &SharedServerState) -> Result<KeyCounts, Failure> {
-    let caller = shared.key_service.internal_caller();
-    let in_use = shared.key_service.sample_namespaces().await?;
+async fn count_keys(
+    key_service: &KeyService,
+    namespace_by_database: &[String],
+) -> Result<KeyCounts, Failure> {
+    let caller = key_service.internal_caller();
+    let in_use = key_service.sample_namespaces().await?;
     let mut counts = KeyCounts::new();
-    for (database, namespace) in shared.namespace_by_database.iter().enumerate() {
+    for (database, namespace) in namespace_by_database.iter().enumerate() {
         if database == 0 || in_use.contains(namespace) {
             let permit = Permit::acquire(&caller, "info", Role::Read, namespace)?;
-            counts.insert(database, shared.key_service.estimate_key_count(&permit).await?);
+            counts.insert(database, key_service.estimate_key_count(&permit).await?);
         }
     }
     Ok(counts)

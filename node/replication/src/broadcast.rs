@@ -2,14 +2,10 @@
 //! link misses them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use sojourn_model::session::ReplicaId;
 use sojourn_proto::replication::v1 as pb;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
-
-use super::driver::{Replication, ReplicationContext};
 
 /// The maximum number of pub/sub messages in each of the two queues, outgoing and incoming. Messages are lost
 /// when a queue overflows.
@@ -17,10 +13,7 @@ const QUEUED_MESSAGES_MAX: usize = 4_096;
 /// The maximum size of each of the two pub/sub queues, outgoing and incoming, in bytes.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of messages in one broadcast request.
-const MESSAGES_PER_REQUEST_MAX: usize = 256;
-/// Timeout for one broadcast request to a peer. The next request waits until this one has finished, which
-/// keeps messages in order.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const MESSAGES_PER_REQUEST_MAX: usize = 256;
 
 /// A pub/sub event that one node sends to all other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +50,7 @@ pub struct QueuedBroadcast {
 impl QueuedBroadcast {
     /// Wraps `broadcast` for queuing, and reserves its size from `byte_budget`. Returns `None` if too little
     /// of the budget is left.
-    fn new(broadcast: Broadcast, byte_budget: &Arc<Semaphore>) -> Option<Self> {
+    pub(super) fn new(broadcast: Broadcast, byte_budget: &Arc<Semaphore>) -> Option<Self> {
         let bytes = match &broadcast {
             Broadcast::Message { channel, message, .. } => {
                 u32::try_from(channel.len() + message.len()).ok()?
@@ -73,9 +66,9 @@ impl QueuedBroadcast {
 
 /// The outgoing and incoming broadcast queues, each with its byte budget.
 pub(super) struct BroadcastQueues {
-    outgoing: mpsc::Sender<QueuedBroadcast>,
-    outgoing_byte_budget: Arc<Semaphore>,
-    incoming: broadcast::Sender<QueuedBroadcast>,
+    pub(super) outgoing: mpsc::Sender<QueuedBroadcast>,
+    pub(super) outgoing_byte_budget: Arc<Semaphore>,
+    pub(super) incoming: broadcast::Sender<QueuedBroadcast>,
     incoming_byte_budget: Arc<Semaphore>,
 }
 
@@ -113,60 +106,8 @@ impl BroadcastQueues {
     }
 }
 
-impl Replication {
-    /// Queues a broadcast for all connected peers, which receive broadcasts in order. Drops the broadcast if
-    /// the queue is full.
-    pub fn broadcast(&self, broadcast: Broadcast) {
-        let BroadcastQueues { outgoing, outgoing_byte_budget, .. } = &self.context.broadcast_queues;
-        if QueuedBroadcast::new(broadcast, outgoing_byte_budget)
-            .is_none_or(|queued| outgoing.try_send(queued).is_err())
-        {
-            sojourn_base::debug!("dropped a broadcast message because the queue is full");
-        }
-    }
-
-    /// Subscribes to the broadcasts that other nodes send.
-    #[must_use]
-    pub fn subscribe_to_broadcasts(&self) -> broadcast::Receiver<QueuedBroadcast> {
-        self.context.broadcast_queues.incoming.subscribe()
-    }
-}
-
-impl ReplicationContext {
-    /// Sends queued broadcasts to all connected peers until replication shuts down.
-    pub(super) async fn send_broadcasts(self: Arc<Self>, mut queue: mpsc::Receiver<QueuedBroadcast>) {
-        let mut batch = Vec::new();
-        while self
-            .shutdown_token
-            .run_until_cancelled(queue.recv_many(&mut batch, MESSAGES_PER_REQUEST_MAX))
-            .await
-            .is_some()
-        {
-            for mut request in group_into_requests(batch.iter().map(|queued| queued.broadcast.clone())) {
-                request.caller = Some(self.caller_identity());
-                let sends = self
-                    .linked_peers()
-                    .into_iter()
-                    .map(|peer| self.send_broadcast_request(peer, request.clone()));
-                futures::future::join_all(sends).await;
-            }
-            batch.clear();
-        }
-    }
-
-    async fn send_broadcast_request(&self, peer: ReplicaId, request: pb::BroadcastRequest) {
-        let Some(node) = self.find_member(peer) else { return };
-        let mut client = self.replication_client(&node);
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, client.broadcast(request)).await;
-        if !matches!(response, Ok(Ok(_))) {
-            // Nodes of older releases do not implement this RPC, so a failure is only logged at debug level.
-            sojourn_base::debug!(%peer, "cannot deliver a broadcast message to a peer");
-        }
-    }
-}
-
 /// Groups broadcasts, in order, into requests that each stay within the gRPC message size limit.
-fn group_into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::BroadcastRequest> {
+pub(super) fn group_into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::BroadcastRequest> {
     let mut requests = Vec::new();
     let mut request = pb::BroadcastRequest::default();
     let mut request_bytes = 0;
@@ -185,14 +126,6 @@ fn group_into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::B
     }
     requests.push(request);
     requests
-}
-
-impl Replication {
-    #[deprecated(note = "renamed to `subscribe_to_broadcasts`")]
-    #[doc(hidden)]
-    pub fn broadcasts(&self) -> broadcast::Receiver<QueuedBroadcast> {
-        self.subscribe_to_broadcasts()
-    }
 }
 
 #[cfg(test)]

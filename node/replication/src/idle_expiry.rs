@@ -24,13 +24,13 @@ fn is_idle_expiry_coordinator(membership: &Membership, me: ReplicaId, partition:
 /// Skips partitions in which this node is not the replica with the lowest ID. Also skips a batch of keys if
 /// any replica does not respond within `timeout`. `fetch_heads` returns a replica's newest layout version,
 /// and the metadata of its records for the keys.
-pub async fn expire_idle_sessions<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+pub async fn expire_idle_sessions<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
     membership: &MembershipWatch,
     me: ReplicaId,
     keys: Vec<Key>,
     timeout: Duration,
-    fetch_heads: impl Fn(ReplicaId, Vec<Key>) -> Answer,
+    fetch_heads: impl Fn(ReplicaId, Vec<Key>) -> FetchFuture,
 ) -> usize {
     let mut expired_count = 0;
     let by_partition = group_keys_by_partition(membership, keys);
@@ -88,13 +88,13 @@ async fn expire_if_idle_on_all_replicas(
 
 #[deprecated(note = "renamed to `expire_idle_sessions`")]
 #[doc(hidden)]
-pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+pub async fn lapse_idle<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
     membership: &MembershipWatch,
     me: ReplicaId,
     keys: Vec<Key>,
     timeout: Duration,
-    fetch_heads: impl Fn(ReplicaId, Vec<Key>) -> Answer,
+    fetch_heads: impl Fn(ReplicaId, Vec<Key>) -> FetchFuture,
 ) -> usize {
     expire_idle_sessions(engine, membership, me, keys, timeout, fetch_heads).await
 }

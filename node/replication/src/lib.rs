@@ -24,18 +24,18 @@ mod fetch;
 mod forward;
 mod idle_expiry;
 mod incoming_batch;
-mod key_requests;
 mod lookup;
 mod quorum;
 mod reachability;
 mod record_comparison;
 mod region;
 mod replica;
-mod request_stream;
 mod transfer;
 mod varint;
 pub mod vectors;
 
+pub use crate::driver::key_requests::RedisKeyRequestHandler;
+pub use crate::driver::request_stream::GRPC_MESSAGE_TARGET_BYTES;
 pub use acks::{AckShortfall, ConfirmationTracker};
 pub use broadcast::{Broadcast, QueuedBroadcast};
 pub use config::{ReplicationConfig, ReplicationConfigError};
@@ -54,7 +54,6 @@ pub use fetch::{
 pub use forward::{ForwardError, ForwardHandler};
 pub use idle_expiry::expire_idle_sessions;
 pub use incoming_batch::IncomingBatch;
-pub use key_requests::RedisKeyRequestHandler;
 pub use lookup::{
     LookupMiss, LookupService, PeerAccess, PossiblyStaleDenial, ReplicaResponseTracker,
     detect_possibly_stale_denial,
@@ -67,35 +66,25 @@ pub use replica::{
     AppliedBatch, CommittedEntries, FullState, KeySubscription, LocalWriteSubscription, MembershipReporter,
     Replica, ReplicaError,
 };
-pub use request_stream::GRPC_MESSAGE_TARGET_BYTES;
 pub use transfer::{IncomingTransfer, OutgoingTransfer, TransferError};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {
-    self::core::Company,
-    self::driver::{Refusal, complete_all},
-    self::fetch::{COMPLETED_KEYS_MAX, Fetched, Wanted, answer, complete, gather, read_answer},
-    self::lookup::{Doubt, Poll, Unknown, doubt},
-    self::quorum::needed,
-    self::reachability::unless_silent,
-    self::replica::KeysToAsk,
-};
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use {
     self::acks::Acks,
-    self::core::Handover,
+    self::core::{Company, Handover},
     self::coverage::coverage,
-    self::driver::{caller, hello},
-    self::fetch::{by_partition, nearest_first},
+    self::driver::{Refusal, caller, complete_all, hello},
+    self::fetch::{
+        COMPLETED_KEYS_MAX, Fetched, Wanted, answer, by_partition, complete, gather, nearest_first,
+        read_answer,
+    },
     self::idle_expiry::lapse_idle,
-    self::lookup::{Lookups, Peers},
-    self::reachability::wait_acks,
+    self::lookup::{Doubt, Lookups, Peers, Poll, Unknown, doubt},
+    self::quorum::needed,
+    self::reachability::{unless_silent, wait_acks},
     self::record_comparison::compare_records,
-    self::replica::{Commits, NewEntries, SyncReports},
+    self::replica::{Commits, KeysToAsk, NewEntries, SyncReports},
     self::transfer::{TransferIn, TransferOut},
 };

@@ -21,12 +21,14 @@ const RECORDS_PER_BATCH_MAX: usize = 64;
 
 /// Checks, for each partition, whether the nearest other replica has all data that `me` has. `fetch_from`
 /// returns a replica's layout version and records, or `None` if the replica does not respond.
-pub async fn compare_records_with_nearest_replica<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+pub async fn compare_records_with_nearest_replica<
+    FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>,
+>(
     replica: &dyn Replica,
     membership: &MembershipWatch,
     me: ReplicaId,
     partitions: Vec<Partition>,
-    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> Answer,
+    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> FetchFuture,
 ) -> Vec<(Partition, RecordComparison)> {
     let mut compared = Vec::with_capacity(partitions.len());
     for partition in partitions {
@@ -42,10 +44,10 @@ pub async fn compare_records_with_nearest_replica<Answer: Future<Output = Option
     compared
 }
 
-async fn compare_partition_records<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+async fn compare_partition_records<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     replica: &dyn Replica,
     partition: Partition,
-    fetch: impl Fn(Vec<Key>) -> Answer,
+    fetch: impl Fn(Vec<Key>) -> FetchFuture,
     other: ReplicaId,
 ) -> RecordComparison {
     let local_writes = replica.seen(partition);
@@ -106,12 +108,12 @@ fn is_local_record_contained_in_remote(
 
 #[deprecated(note = "renamed to `compare_records_with_nearest_replica`")]
 #[doc(hidden)]
-pub async fn compare_records<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+pub async fn compare_records<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     replica: &dyn Replica,
     membership: &MembershipWatch,
     me: ReplicaId,
     partitions: Vec<Partition>,
-    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> Answer,
+    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> FetchFuture,
 ) -> Vec<(Partition, RecordComparison)> {
     compare_records_with_nearest_replica(replica, membership, me, partitions, fetch_from).await
 }

@@ -4,19 +4,16 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::RwLock;
 use sojourn_model::placement::Layout;
-use sojourn_model::session::{Key, Partition, ReplicaId};
+use sojourn_model::session::{Partition, ReplicaId};
 use tokio::sync::Notify;
-use tokio::sync::futures::Notified;
 
-use super::core::{Event, LeaseState, Topology};
-use super::driver::Replication;
+use super::core::{LeaseState, Topology};
 
 /// If lease renewal is about to stop within this time for lack of activity, the next Redis request extends
 /// it.
-const LEASE_RENEWAL_LEAD_TIME: Duration = Duration::from_secs(1);
+pub(super) const LEASE_RENEWAL_LEAD_TIME: Duration = Duration::from_secs(1);
 
 /// The node that commits a partition's Redis writes in this region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +39,7 @@ struct PartitionRoute {
 /// may read and write locally.
 #[derive(Debug, Default)]
 pub struct RegionOwnershipView {
-    leases: LeaseState,
+    pub(super) leases: LeaseState,
     partition_routes: Vec<PartitionRoute>,
     has_other_regions: bool,
     all_neighbors_claim_ownership: bool,
@@ -108,8 +105,8 @@ impl RegionOwnershipView {
 pub(super) struct RegionOwnershipState {
     /// The current leases, and the node that commits each partition's Redis writes. Writers hold the read
     /// lock while they apply a write, so a change of owner waits until they have finished.
-    view: RwLock<RegionOwnershipView>,
-    view_change_notifier: Notify,
+    pub(super) view: RwLock<RegionOwnershipView>,
+    pub(super) view_change_notifier: Notify,
     /// Notified when another node of the region may have acknowledged this node's writes.
     pub(super) write_ack_notifier: Notify,
     /// Notified when a request is waiting for its write to reach the region's other replicas. The write is
@@ -170,80 +167,4 @@ fn compute_partition_routes(
         }
     };
     layout.partitions.iter().map(route).collect()
-}
-
-impl Replication {
-    /// Sets whether this node serves requests. Only a serving node may become the owner that commits a
-    /// partition's Redis writes.
-    pub fn set_serving_requests(&self, is_serving: bool) {
-        self.context.handle_event(Event::ServingStatusChanged(is_serving));
-    }
-
-    /// Returns the region's current partition owners and this node's leases. Calling it also keeps the leases
-    /// renewed for a few more seconds.
-    ///
-    /// Do not hold the guard across an await, or while calling any other method of `Replication`. Those
-    /// methods may need the write lock to update the view.
-    pub fn region_view(&self, now: Duration) -> RwLockReadGuard<'_, RegionOwnershipView> {
-        let region = &self.context.region_ownership;
-        let view = region.view.read();
-        if now + LEASE_RENEWAL_LEAD_TIME < view.leases.renew_leases_until {
-            return view;
-        }
-        // Release the read lock first, because handling the event takes the write lock to publish the new
-        // view.
-        drop(view);
-        self.context.handle_event(Event::LeasesNeeded);
-        region.view.read()
-    }
-
-    /// Returns whether this node has an open link to `peer`.
-    pub fn is_linked(&self, peer: ReplicaId) -> bool {
-        self.context.is_linked(peer)
-    }
-
-    /// Fetches the record for `key` from another replica. Returns empty bytes if the replica has no such
-    /// record. Returns `None` if the replica does not respond, or if the record may exist but the replica
-    /// cannot return all of it.
-    pub async fn fetch_record(&self, replica: ReplicaId, key: Key) -> Option<Bytes> {
-        let fetched = self.context.fetch_single_record(replica, key).await?.1.pop()?;
-        fetched.state.or_else(|| (!fetched.held_in_part).then(Bytes::new))
-    }
-
-    /// Returns a future that completes the next time the region's partition owners or this node's leases
-    /// change.
-    pub fn region_view_changed(&self) -> Notified<'_> {
-        self.context.region_ownership.view_change_notifier.notified()
-    }
-
-    /// Waits until no replica in this region can serve a read that misses these local `writes`. Returns
-    /// `true` if every write has also reached the memory of at least one other replica.
-    pub async fn wait_until_visible_in_region(&self, writes: &[(Partition, u64)]) -> bool {
-        let shared = &self.context;
-        let written_at = shared.env.clock.monotonic();
-        let mut remaining = writes;
-        let mut is_replicated = true;
-        loop {
-            // Create the notification before checking, so that no acknowledgment is missed in between.
-            let confirmed = shared.region_ownership.write_ack_notifier.notified();
-            let now = shared.env.clock.monotonic();
-            let until = {
-                let state = shared.state.lock();
-                loop {
-                    let Some(((partition, seq), rest)) = remaining.split_first() else {
-                        return is_replicated;
-                    };
-                    let awaiting = state.core.write_ack_status(*partition, *seq, written_at, now);
-                    if awaiting.wait_until > now {
-                        break awaiting.wait_until;
-                    }
-                    is_replicated &= awaiting.is_replicated;
-                    remaining = rest;
-                }
-            };
-            shared.region_ownership.immediate_push_notifier.notify_one();
-            // The next iteration checks again, whether an acknowledgment arrived or the wait timed out.
-            let _ = tokio::time::timeout(until - now, confirmed).await;
-        }
-    }
 }

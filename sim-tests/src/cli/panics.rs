@@ -16,7 +16,7 @@ struct ThreadPanicHistory {
 }
 
 thread_local! {
-    static PANICS: RefCell<ThreadPanicHistory> = RefCell::default();
+    static PANIC_HISTORY: RefCell<ThreadPanicHistory> = RefCell::default();
 }
 
 /// Installs a panic hook that prints nothing for the first panic on a simulation thread, because that panic
@@ -28,7 +28,7 @@ pub(crate) fn install_quiet_panic_hook() {
     let default_hook = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         if std::thread::current().name() == Some(SIMULATION_THREAD_NAME) {
-            PANICS.with_borrow_mut(|panics| panics.record_panic(info));
+            PANIC_HISTORY.with_borrow_mut(|panics| panics.record_panic(info));
         } else {
             default_hook(info);
         }

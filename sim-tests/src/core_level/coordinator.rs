@@ -19,10 +19,10 @@ use sojourn_node::session::{Dot, Key, Partition, ReplicaId, SessionLimits, Versi
 use sojourn_node::telemetry::Readiness;
 use tokio_util::sync::CancellationToken;
 
+use super::World;
 use super::node::{NodeContext, RunningNode};
 use super::operations::SESSION_ID_HASH_KEY;
 use super::rpc::fetch_records_from_replica;
-use super::world::World;
 
 /// The rate limit for lookups, in which a node asks other replicas about a session ID that it does not know.
 /// The limit is low so that an overload fault exceeds it.

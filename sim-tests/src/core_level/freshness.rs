@@ -3,7 +3,7 @@
 
 use sojourn_node::session::Partition;
 
-use super::world::World;
+use super::World;
 use crate::plan::{NodeId, SessionId};
 use crate::record::{RegionFreshness, RunEvent};
 

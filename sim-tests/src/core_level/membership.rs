@@ -13,9 +13,8 @@ use sojourn_node::replication::core::{Event, Topology};
 use sojourn_node::session::ReplicaId;
 use tokio::sync::oneshot;
 
-use super::layout;
 use super::node::{CLUSTER_ID, parse_node_address};
-use super::world::World;
+use super::{World, layout};
 use crate::plan::{ClusterShape, NodeId};
 use crate::record::NodeState;
 

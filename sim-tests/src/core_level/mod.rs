@@ -22,65 +22,284 @@ mod phases;
 mod receipts;
 mod replication;
 mod rpc;
+mod simulation;
 mod startup;
 mod tasks;
 #[cfg(test)]
 mod tests;
 mod time;
-mod world;
 
-use tokio::runtime::{Builder, RngSeed};
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::future::Future;
+use std::hash::Hash;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker};
 
-use self::world::World;
-use crate::plan::Plan;
-use crate::record::{Recorder, RunOutcome};
-use crate::run::RunError;
+use parking_lot::Mutex;
+use sojourn_node::env::{SeedableRng, StdRng};
+use tokio::sync::Notify;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Runs a simulation plan at the core level, which simulates only the nodes' core logic, without gRPC or
-/// Raft.
-pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
-    // With a paused clock, tokio jumps to the next timer as soon as all tasks are idle. The seed makes
-    // `select!` deterministic.
-    let seed = RngSeed::from_bytes(&plan.seed.to_le_bytes());
-    let runtime = Builder::new_current_thread().enable_time().start_paused(true).rng_seed(seed).build();
-    let runtime = runtime.map_err(|error| RunError(error.to_string()))?;
-    let outcome = runtime.block_on(run_simulation(plan, recorder));
-    // Drop the remaining tasks, so that none outlives the run.
-    drop(runtime);
-    outcome
+use self::faults::FaultTracker;
+use self::links::LinkConnection;
+use self::membership::SimRaft;
+use self::network::NetworkModel;
+use self::node::SimMachine;
+use self::observe::Observer;
+use self::operations::ClientSessions;
+pub(crate) use self::simulation::run;
+use self::time::SimTime;
+use crate::plan::{NodeId, Plan};
+use crate::record::RunEvent;
+use crate::recorder::Recorder;
+
+/// A handle to the `World` that the simulation's tasks share.
+type SharedWorld = Arc<Mutex<World>>;
+
+type WorldAction = Box<dyn FnOnce(&mut World) + Send>;
+
+/// An action scheduled for a point in simulated time. Actions with the same time run in the order in which
+/// they were scheduled.
+struct ScheduledAction {
+    due_at_us: u64,
+    sequence_number: u64,
+    action: WorldAction,
 }
 
-/// Bootstraps the cluster, and then runs the simulation's phases (chaos, heal, liveness and comparison)
-/// concurrently with the event loop.
-async fn run_simulation(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
-    let sim = World::new(plan, recorder);
-    {
-        let mut world = sim.lock();
-        for (node, region) in plan.shape.nodes_with_regions() {
-            let offset_ms = plan.shape.clock_offsets_ms.get(usize::from(node.0)).copied();
-            world.add_machine(region, offset_ms.unwrap_or_default());
-        }
-        world.bootstrap_cluster().map_err(|error| RunError(error.to_string()))?;
-        let nodes: Vec<_> = plan.shape.nodes_with_regions().map(|(node, _)| node).collect();
-        for node in nodes {
-            world.start_node(node);
-        }
-        world.run_raft_round();
+impl PartialEq for ScheduledAction {
+    fn eq(&self, other: &Self) -> bool {
+        self.sequence_number == other.sequence_number
     }
-    let phases = async {
-        let outcome = phases::run_all_phases(&sim).await;
-        sim.lock().end_run();
-        outcome
+}
+
+impl Eq for ScheduledAction {}
+
+impl PartialOrd for ScheduledAction {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for ScheduledAction {
+    /// Reverses the order, so that the max-heap pops the earliest action first.
+    fn cmp(&self, other: &Self) -> Ordering {
+        (other.due_at_us, other.sequence_number).cmp(&(self.due_at_us, self.sequence_number))
+    }
+}
+
+/// The entire state of a core-level simulation: nodes, network, clients, faults and the event queue.
+struct World {
+    plan: Arc<Plan>,
+    true_time: SimTime,
+    /// The source of the simulation's random choices, such as latencies and packet loss.
+    rng: StdRng,
+    network: NetworkModel,
+    machines: Vec<SimMachine>,
+    connections: BTreeMap<u64, LinkConnection>,
+    opened_connection_count: u64,
+    /// For each connection ID, the peer that was dialed and the time of the dial in microseconds.
+    dials_by_connection_id: BTreeMap<u64, (sojourn_node::session::ReplicaId, u64)>,
+    raft: SimRaft,
+    client_sessions: ClientSessions,
+    fault_tracker: FaultTracker,
+    observer: Observer,
+    /// Whether the final comparison of replicas has begun. From then on, nodes stop expiring idle sessions,
+    /// so that their records do not change.
+    is_in_comparison_phase: bool,
+    /// Whether the run has ended, which stops the event loop.
+    has_run_ended: bool,
+    weak_self: Weak<Mutex<World>>,
+    recorder: Recorder,
+    event_queue: BinaryHeap<ScheduledAction>,
+    scheduled_action_count: u64,
+    event_loop_notify: Arc<Notify>,
+}
+
+impl World {
+    /// Creates a world that has no nodes yet.
+    fn new(plan: &Plan, recorder: Recorder) -> SharedWorld {
+        let true_time = SimTime::start();
+        let plan = Arc::new(plan.clone());
+        Arc::new_cyclic(|me| {
+            Mutex::new(Self {
+                true_time,
+                rng: StdRng::seed_from_u64(derive_seed(&plan, "network")),
+                network: NetworkModel::new(&plan),
+                machines: Vec::new(),
+                connections: BTreeMap::new(),
+                opened_connection_count: 0,
+                dials_by_connection_id: BTreeMap::new(),
+                raft: SimRaft::default(),
+                client_sessions: ClientSessions::new(&plan),
+                fault_tracker: FaultTracker::new(&plan),
+                observer: Observer::default(),
+                is_in_comparison_phase: false,
+                has_run_ended: false,
+                weak_self: me.clone(),
+                recorder,
+                event_queue: BinaryHeap::new(),
+                scheduled_action_count: 0,
+                event_loop_notify: Arc::default(),
+                plan,
+            })
+        })
+    }
+
+    fn weak_handle(&self) -> Weak<Mutex<World>> {
+        self.weak_self.clone()
+    }
+
+    fn now_us(&self) -> u64 {
+        self.true_time.now_us()
+    }
+
+    /// Records an event, and ends the run if an invariant is violated.
+    fn record_event(&mut self, event: RunEvent) {
+        if !self.recorder.record(self.true_time.now_us(), event) {
+            self.end_run();
+        }
+    }
+
+    /// Mixes `detail` into the run's trace hash. Two runs of the same plan must produce the same hash, which
+    /// shows that the simulation is deterministic.
+    fn add_to_trace_hash(&mut self, detail: &impl Hash) {
+        self.recorder.add_to_trace_hash(self.true_time.now_us(), detail);
+    }
+
+    /// Ends the run and stops the event loop.
+    fn end_run(&mut self) {
+        self.has_run_ended = true;
+        self.event_loop_notify.notify_one();
+    }
+
+    /// Schedules `action` to run after `delay_us` microseconds.
+    fn schedule_after_us(&mut self, delay_us: u64, action: impl FnOnce(&mut World) + Send + 'static) {
+        self.schedule_at_us(self.true_time.now_us() + delay_us, action);
+    }
+
+    /// Schedules `action` to run at the simulated time `at_us`.
+    fn schedule_at_us(&mut self, due_at_us: u64, act: impl FnOnce(&mut World) + Send + 'static) {
+        self.scheduled_action_count += 1;
+        // The event loop sleeps until the earliest action, so wake it if this action is earlier.
+        if self.event_queue.peek().is_none_or(|first| due_at_us < first.due_at_us) {
+            self.event_loop_notify.notify_one();
+        }
+        self.event_queue.push(ScheduledAction {
+            due_at_us,
+            sequence_number: self.scheduled_action_count,
+            action: Box::new(act),
+        });
+    }
+
+    /// Schedules `action` on a node after `delay_us` microseconds. The action is dropped if the process has
+    /// stopped by then. A paused node runs it when it resumes.
+    fn schedule_on_node(
+        &mut self,
+        (node, generation): (NodeId, u64),
+        delay_us: u64,
+        action: impl FnOnce(&mut World) + Send + 'static,
+    ) {
+        self.schedule_after_us(delay_us, move |world| {
+            let Some(machine) =
+                world.machine_mut(node).filter(|machine| machine.process_generation == generation)
+            else {
+                return;
+            };
+            if machine.is_paused {
+                machine.actions_awaiting_resume.push(Box::new(action));
+            } else {
+                action(world);
+            }
+        });
+    }
+
+    /// Runs `work` as a task of `node`, and passes its result to `on_done`. The first poll of `work` happens
+    /// immediately, inside this call.
+    ///
+    /// `work` must not lock the `World`, because the caller holds that lock during the first poll. `on_done`
+    /// may use the `World`.
+    fn run_on_node<T: Send + 'static>(
+        &mut self,
+        (node, generation): (NodeId, u64),
+        work: impl Future<Output = T> + Send + 'static,
+        on_done: impl FnOnce(&mut World, T) + Send + 'static,
+    ) {
+        let mut work = Box::pin(work);
+        let first = work.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        if let Poll::Ready(outcome) = first {
+            return on_done(self, outcome);
+        }
+        let weak_world = self.weak_self.clone();
+        let Some(machine) = self.machine_mut(node).filter(|machine| machine.process_generation == generation)
+        else {
+            return;
+        };
+        machine.tasks.spawn_task(Box::pin(async move {
+            let outcome = work.await;
+            if let Some(sim) = weak_world.upgrade() {
+                on_done(&mut sim.lock(), outcome);
+            }
+        }));
+    }
+
+    fn machine_mut(&mut self, node: NodeId) -> Option<&mut SimMachine> {
+        self.machines.get_mut(usize::from(node.0))
+    }
+
+    /// Runs all actions that are due. Returns the time of the next action, if there is one.
+    fn run_due_actions(&mut self) -> Option<u64> {
+        // The runtime's clock is paused, so time cannot advance during this loop.
+        let now_us = self.true_time.now_us();
+        while !self.has_run_ended
+            && let Some(first) = self.event_queue.peek()
+        {
+            if first.due_at_us > now_us {
+                return Some(first.due_at_us);
+            }
+            if let Some(scheduled) = self.event_queue.pop() {
+                (scheduled.action)(self);
+            }
+        }
+        None
+    }
+
+    /// Drops all nodes and pending actions. Returns the recorder and the elapsed simulated time in
+    /// microseconds.
+    fn tear_down(&mut self, placeholder: Recorder) -> (Recorder, u64) {
+        self.event_queue.clear();
+        self.machines.clear();
+        (std::mem::replace(&mut self.recorder, placeholder), self.true_time.now_us())
+    }
+}
+
+/// Runs scheduled actions and advances simulated time until the run ends.
+async fn run_event_loop(sim: &SharedWorld) {
+    let (time, wake) = {
+        let world = sim.lock();
+        (world.true_time, world.event_loop_notify.clone())
     };
-    let event_loop = world::run_event_loop(&sim);
-    tokio::pin!(phases, event_loop);
-    let result = tokio::select! {
-        biased;
-        () = &mut event_loop => Ok(()),
-        result = &mut phases => result,
-    };
-    result?;
-    let placeholder = Recorder::new(plan, false);
-    let (recorder, simulated_us) = sim.lock().tear_down(placeholder);
-    Ok(recorder.finish(simulated_us))
+    loop {
+        let next = sim.lock().run_due_actions();
+        if sim.lock().has_run_ended {
+            return;
+        }
+        let Some(next_us) = next else {
+            wake.notified().await;
+            continue;
+        };
+        // The paused clock advances only when all tasks are idle. So all consequences of one action have
+        // completed before a later action runs.
+        tokio::select! {
+            biased;
+            () = wake.notified() => {}
+            () = tokio::time::sleep_until(time.instant_at(next_us)) => {}
+        }
+    }
+}
+
+/// Derives a random seed from the plan's seed and `label`. Each use of randomness has its own label, so that
+/// its draws do not affect the others.
+fn derive_seed(plan: &Plan, label: &str) -> u64 {
+    xxh3_64_with_seed(label.as_bytes(), plan.seed)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sojourn_node::env::{Rng, StdRng};
 use tokio::sync::Notify;
 
-use super::world::World;
+use super::World;
 use crate::plan::{LatencyRange, NetworkPartitionMode, NodeId, Plan};
 
 /// Whether messages from one node currently reach another.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sojourn_node::coordinator::Coordinator;
 use sojourn_node::engine::Engine;
-use sojourn_node::env::{Environment, StdRng};
+use sojourn_node::env::{Environment, Rng, StdRng};
 use sojourn_node::membership::{ClusterState, LocalNode, Membership, MembershipWatch};
 use sojourn_node::replication::core::ReplicationCore;
 use sojourn_node::replication::{ConfirmationTracker, LinkIdentity, ReplicationConfig};
@@ -18,10 +18,9 @@ use tokio::sync::watch;
 use super::clock::NodeClock;
 use super::environment::build_environment;
 use super::tasks::{DiskLatencyModel, TaskGroup};
-use super::world::{World, derive_seed};
+use super::{World, derive_seed};
 use crate::plan::NodeId;
 use crate::record::{DiskLoss, NodeState, RunEvent};
-use sojourn_node::env::Rng;
 
 pub(super) const CLUSTER_ID: &str = "sim";
 

@@ -12,10 +12,9 @@ use sojourn_node::session::{Key, Partition, SecretHash};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::faults::POISON_ATTRIBUTE;
-use super::layout;
 use super::node::SimMachine;
 use super::operations::{ClientSessions, observed_state};
-use super::world::World;
+use super::{World, layout};
 use crate::plan::{NodeId, SessionId};
 use crate::record::{LOST_RECORD_HASH, NodeSample, ObservedState, RunEvent};
 

@@ -10,17 +10,16 @@ use sojourn_node::membership::ClusterState;
 use sojourn_node::replication::Consistency;
 use sojourn_node::session::{Partition, SecretHash, VersionVector};
 
-use super::layout;
 use super::node::RunningNode;
 use super::observe::served_partitions;
 use super::operations::{
     ClientRequest, ClientSessions, NAMESPACE, RequestKind, build_create_request, encode_causal_token,
     send_request, spawn_clients,
 };
-use super::world::{SharedWorld, World};
+use super::{SharedWorld, World, layout};
 use crate::plan::{NodeId, SessionId};
 use crate::record::{IdVersion, Phase, RunEvent};
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 /// How long the cluster may take to start.
 const STARTUP_TIMEOUT_MS: u64 = 20_000;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use sojourn_node::session::{Partition, VersionVector};
 
+use super::World;
 use super::node::RunningNode;
 use super::operations::{ClientSessions, observed_state};
-use super::world::World;
 use crate::plan::{NodeId, SessionId};
 use crate::record::{ObservedState, RunEvent};
 

@@ -9,9 +9,9 @@ use sojourn_node::replication::CommittedEntries;
 use sojourn_node::replication::core::{Effect, Event};
 use sojourn_node::session::{DecodeLimits, ReplicaId, Session, SessionState};
 
+use super::World;
 use super::links::Frame;
 use super::node::OpenLink;
-use super::world::World;
 use crate::plan::NodeId;
 use crate::record::RunEvent;
 

@@ -17,9 +17,9 @@ use sojourn_node::replication::{
 use sojourn_node::session::{Dot, Key, Partition, ReplicaId};
 use tokio::sync::oneshot;
 
+use super::World;
 use super::network::Reachability;
 use super::node::{NodeContext, parse_node_address};
-use super::world::World;
 use crate::plan::NodeId;
 
 /// The delay before a node tries again to fetch its partial records, of which it has only some writes. The

@@ -19,9 +19,8 @@ use sojourn_node::store::{Batch, EncryptedStore, Store, Tree};
 
 use tokio::sync::watch;
 
-use super::layout;
 use super::node::{CLUSTER_ID, NodeContext, RunningNode, SimMachine};
-use super::world::World;
+use super::{World, layout};
 use crate::plan::{ClusterShape, NodeId, Plan, SessionId};
 use crate::record::NodeState;
 

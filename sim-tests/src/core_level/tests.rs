@@ -6,6 +6,7 @@ use crate::plan::{
     NetworkPartitionMode, NodeId, PLAN_VERSION, PlannedFault, PlannedOperation, RegionShape, SessionId,
     TokenChoice,
 };
+use crate::record::RunOutcome;
 
 fn three_region_shape() -> ClusterShape {
     let region = |name: &str| RegionShape { name: name.into(), nodes: 3 };

@@ -6,7 +6,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use sojourn_node::env::Clock;
 
-use crate::record::{START_UNIX_MS, SharedRecorder};
+use crate::record::START_UNIX_MS;
+use crate::recorder::SharedRecorder;
 
 /// A host's clocks. The wall clock can be skewed, but the monotonic clock is always correct.
 pub(crate) struct HostClock {

@@ -7,7 +7,7 @@ use sojourn_client::TlsConfig;
 use sojourn_node::security::{PeerIdentity, TlsFiles};
 
 use super::clients::unauthorized;
-use super::config::REDIS_PASSWORD;
+
 use crate::interpose::with_seeded_randomness;
 
 /// The ID of the simulated cluster.
@@ -149,3 +149,6 @@ fn warm_up_certificate_parser(certificate: Vec<u8>) {
     // Only the side effect matters, so the result is ignored.
     let _ = std::thread::spawn(parse).join();
 }
+
+/// The password that Redis clients authenticate with.
+pub(super) const REDIS_PASSWORD: &str = "correct-horse-battery";

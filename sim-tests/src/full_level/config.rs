@@ -4,16 +4,13 @@ use sojourn_node::config::Config;
 
 use super::certificates::{CLUSTER_ID, ClusterCa};
 use crate::plan::{Plan, has_redis_workload};
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 /// The initial gRPC port of every node. A `NodesMoved` fault assigns other ports.
 pub(super) const INITIAL_GRPC_PORT: u16 = 7000;
 
 /// The Redis port of every node, in runs that have Redis clients.
 pub(super) const REDIS_PORT: u16 = 7100;
-
-/// The password that Redis clients authenticate with.
-pub(super) const REDIS_PASSWORD: &str = "correct-horse-battery";
 
 /// Returns the initial `host:port` address of the node called `name`.
 pub(super) fn node_address(name: &str) -> String {

@@ -21,8 +21,9 @@ use std::sync::Arc;
 
 use crate::interpose;
 use crate::plan::Plan;
-use crate::record::{Recorder, RunOutcome, SharedRecorder};
-use crate::run::RunError;
+use crate::record::RunOutcome;
+use crate::recorder::{Recorder, SharedRecorder};
+use crate::run_error::RunError;
 
 /// Runs a simulation plan at the full level, which uses whole nodes and the real client library. The calling
 /// thread must not have used any randomness yet, or the run would not be reproducible.

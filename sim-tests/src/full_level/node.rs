@@ -17,7 +17,8 @@ use crate::env::{
     SimNetwork, SimTaskSpawner,
 };
 use crate::plan::NodeId;
-use crate::record::{NodeState, RunEvent, SharedRecorder};
+use crate::record::{NodeState, RunEvent};
+use crate::recorder::SharedRecorder;
 
 /// The state of a node's process.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use super::faults::FaultScheduler;
 use super::world::World;
 use crate::plan::has_redis_workload;
 use crate::record::{NodeState, Phase, RunEvent};
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 /// How long the initial nodes may take to join, and the clients to connect.
 const STARTUP_TIMEOUT_MS: u64 = 120_000;

@@ -20,8 +20,9 @@ use super::observer;
 use crate::env::{DirectedLink, DiskLatencyModel, HostClock, HostFreezer, HostId, NetworkFaultLayer};
 use crate::interpose;
 use crate::plan::{LatencyRange, NodeId, Plan};
-use crate::record::{DiskLoss, NodeState, RunEvent, SharedRecorder};
-use crate::run::RunError;
+use crate::record::{DiskLoss, NodeState, RunEvent};
+use crate::recorder::SharedRecorder;
+use crate::run_error::RunError;
 
 /// The simulated time that passes in one simulation step. A message arrives in the first step after its
 /// latency has elapsed.

@@ -15,7 +15,7 @@ use crate::record::START_UNIX_MS;
 // These are read inside intercepted libc calls, so they need constant initializers and no destructors.
 thread_local! {
     static ACTIVE: Cell<bool> = const { Cell::new(false) };
-    static GENERATOR: Cell<u64> = const { Cell::new(0) };
+    static GENERATOR_STATE: Cell<u64> = const { Cell::new(0) };
     static NOW_US: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -27,10 +27,10 @@ thread_local! {
 /// reproducible.
 pub(crate) fn intercept_time_and_randomness(seed: u64) -> Result<(), String> {
     ACTIVE.set(true);
-    GENERATOR.set(seed);
+    GENERATOR_STATE.set(seed);
     NOW_US.set(0);
     // Verify that the interception works: seeding a hash map must advance the generator.
-    let probe = (std::collections::hash_map::RandomState::new(), GENERATOR.get());
+    let probe = (std::collections::hash_map::RandomState::new(), GENERATOR_STATE.get());
     if probe.1 == seed {
         ACTIVE.set(false);
         return Err("the full level requires Linux with glibc, to intercept time and randomness".into());
@@ -47,10 +47,10 @@ pub(crate) fn set_simulated_time_us(now_us: u64) {
 /// Runs `work` with randomness that depends only on `seed`. The thread's own random sequence is not affected.
 pub(crate) fn with_seeded_randomness<T>(seed: u64, work: impl FnOnce() -> T) -> T {
     let active = ACTIVE.replace(true);
-    let generator = GENERATOR.replace(seed);
+    let generator = GENERATOR_STATE.replace(seed);
     let result = work();
     ACTIVE.set(active);
-    GENERATOR.set(generator);
+    GENERATOR_STATE.set(generator);
     result
 }
 
@@ -68,8 +68,8 @@ fn simulated_unix_time_us() -> u64 {
 /// seed and needs no setup.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn next_random_u64() -> u64 {
-    let state = GENERATOR.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
-    GENERATOR.set(state);
+    let state = GENERATOR_STATE.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
+    GENERATOR_STATE.set(state);
     let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)

@@ -119,12 +119,12 @@ pub struct ClusterShape {
     pub is_founder_alone: bool,
     /// The number of simulated web users per region whose sessions are stored over the Redis protocol. They
     /// exist only in simulations that run whole nodes.
-    #[serde(default, skip_serializing_if = "is_none")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub redis_browsers: u16,
 }
 
 /// Returns whether the count `browsers` is zero. Serialization then omits the `redis_browsers` field.
-fn is_none(browsers: &u16) -> bool {
+fn is_zero(browsers: &u16) -> bool {
     *browsers == 0
 }
 

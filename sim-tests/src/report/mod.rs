@@ -23,6 +23,7 @@ mod requests;
 mod tests;
 mod time;
 mod timeline;
+mod timeline_input;
 mod violation_subjects;
 
 pub use drill_summary::DrillSummary;
@@ -74,7 +75,7 @@ fn render_document(
             call.planned_operation.is_none_or(|planned| !is_logout_probe_client(&plan.shape, planned.client))
         });
     }
-    let parts = timeline::TimelineInput {
+    let parts = timeline_input::TimelineInput {
         plan,
         outcome,
         cluster_names: &names,

@@ -3,7 +3,7 @@
 
 use super::canvas::{BarStyle, TimelineCanvas};
 use super::time::{TimeScale, format_offset_ms, format_time_us};
-use super::timeline::TimelineInput;
+use super::timeline_input::TimelineInput;
 use crate::plan::{NodeId, Plan};
 use crate::prose;
 use crate::record::RunEvent;

@@ -1,10 +1,9 @@
 //! Draws each node's state over time, with one timeline row per node, grouped by region.
 
 use super::canvas::{BarStyle, RowLabel, TimelineCanvas};
-use super::display_text;
-use super::node_annotations;
 use super::time::format_time_us;
-use super::timeline::TimelineInput;
+use super::timeline_input::TimelineInput;
+use super::{display_text, node_annotations};
 use crate::plan::NodeId;
 use crate::record::{NodeState, RunEvent, RunOutcome};
 

@@ -1,30 +1,15 @@
 //! Assembles the timeline, which shows all of a run's activity in one chart.
 
 use super::canvas::{LABEL_COLUMN_WIDTH_PX, TimelineCanvas};
-use super::faults::FaultHistory;
-use super::node_regions::NodeRegions;
-use super::requests::{RequestResultKind, SentRequest};
+use super::requests::RequestResultKind;
 use super::time::TimeScale;
-use super::violation_subjects::ViolationSubjects;
+use super::timeline_input::TimelineInput;
 use super::{axis, display_text, divergence_chart, faults, links, nodes, request_lanes};
-use crate::plan::Plan;
-use crate::prose::ClusterNames;
-use crate::record::{NodeState, RunOutcome};
+use crate::record::NodeState;
 
 /// The SVG definitions of the timeline's fill patterns and symbols. They let readers tell items apart without
 /// relying on color.
 const SVG_SYMBOLS: &str = include_str!("symbols.svg");
-
-/// The data from which the timeline is drawn.
-pub(super) struct TimelineInput<'a> {
-    pub(super) plan: &'a Plan,
-    pub(super) outcome: &'a RunOutcome,
-    pub(super) cluster_names: &'a ClusterNames,
-    pub(super) node_regions: &'a NodeRegions,
-    pub(super) violation_subjects: &'a ViolationSubjects,
-    pub(super) fault_histories: &'a [FaultHistory<'a>],
-    pub(super) requests: &'a [SentRequest<'a>],
-}
 
 /// Renders the timeline section: the chart, its legend and the zoom buttons.
 pub(super) fn render_timeline_section(input: &TimelineInput<'_>) -> String {

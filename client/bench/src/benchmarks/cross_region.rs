@@ -11,7 +11,6 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::touches;
 use crate::args::{BenchArgs, BenchmarkKind};
 use crate::bench_cluster::BenchCluster;
 use crate::report::BenchReport;
@@ -76,7 +75,7 @@ impl<'a> CrossRegionBenchmarks<'a> {
         Ok(benchmarks)
     }
 
-    /// Runs the cross-region benchmarks that the command line selects.
+    /// Runs the replication lag and write traffic benchmarks, if the command line selects them.
     pub(crate) async fn run(&self, progress: &ProgressSpinner, report: &mut BenchReport) {
         if self.args.selects_any(&[BenchmarkKind::Convergence]) {
             let title = "cross-region replication lag";
@@ -89,10 +88,6 @@ impl<'a> CrossRegionBenchmarks<'a> {
             report
                 .run_benchmark(progress, title, async |report| self.measure_write_traffic(report).await)
                 .await;
-        }
-        if self.args.selects_any(&[BenchmarkKind::Touches]) {
-            let title = "cross-region traffic per touch";
-            report.run_benchmark(progress, title, async |report| touches::run(self, report).await).await;
         }
     }
 

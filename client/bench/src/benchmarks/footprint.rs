@@ -5,12 +5,11 @@ use sojourn_toolkit::error::CliError;
 
 use super::CHECKPOINT_WAIT;
 use super::redis::{RedisPersistence, RedisServer};
-use crate::DEFAULT_SINGLE_REGION;
 use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
-use crate::procfs;
 use crate::report::BenchReport;
 use crate::sessions::{self, LoginMode, SessionShape};
+use crate::{DEFAULT_SINGLE_REGION, procfs};
 
 const SESSION_COUNT_MIN: u32 = 100_000;
 /// A cache size so large that no session is evicted.

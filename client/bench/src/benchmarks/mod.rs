@@ -18,7 +18,7 @@ pub(crate) mod scale;
 mod scrape;
 pub(crate) mod security_overhead;
 pub(crate) mod throughput;
-mod touches;
+pub(crate) mod touches;
 
 use std::time::Duration;
 

@@ -5,15 +5,14 @@ use std::sync::Arc;
 use sojourn_client::Durability;
 use sojourn_toolkit::error::CliError;
 
-use crate::DEFAULT_SINGLE_REGION;
 use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
 use crate::echo::{self, EchoServerProcess};
 use crate::report::{BenchReport, WorkloadResult};
 use crate::sessions::{self, LoginMode, SessionShape};
 use crate::targets::{ClientLibraryTarget, RequestTemplate, UnaryGrpcTarget};
-use crate::tls;
 use crate::workload::{Workload, ZipfDistribution};
+use crate::{DEFAULT_SINGLE_REGION, tls};
 
 const SESSION_COUNT: usize = 10_000;
 const REPLICA_COUNT: u16 = 3;

@@ -62,7 +62,7 @@ struct TouchTraffic {
 
 /// Measures the cross-region traffic per touch (extension of a session's idle timeout): first when every
 /// touch is replicated, and then when most are skipped.
-pub(super) async fn run(
+pub(crate) async fn run(
     benchmarks: &CrossRegionBenchmarks<'_>,
     report: &mut BenchReport,
 ) -> Result<(), CliError> {

@@ -79,7 +79,7 @@ impl Client {
 }
 
 impl RetryableRequest for RoutedRequest<'_> {
-    type Answer = Reply;
+    type Reply = Reply;
 
     async fn send_attempt(&mut self, number: u32) -> Result<Reply, AttemptError> {
         if number > 1 {

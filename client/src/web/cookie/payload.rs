@@ -60,6 +60,6 @@ impl CookiePayload {
 
 impl fmt::Debug for CookiePayload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Content(..)")
+        f.write_str("CookiePayload(..)")
     }
 }

@@ -7,16 +7,22 @@ pub mod keys;
 mod own_certificate;
 mod password;
 pub mod tls;
+mod tls_error;
+mod tls_material;
 mod trust;
 
+pub use self::tls_error::TlsError;
 pub use fingerprint::KeyFingerprint;
 pub use id_keys::IdKeys;
 pub use identity::{IdentityError, PeerIdentity};
 pub use keys::ClusterKey;
 pub use password::{PasswordFile, PasswordStore, extract_password};
-pub use tls::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, TlsError, TlsFiles};
+pub use tls::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, TlsFiles};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {self::password::password_in, self::tls::WARNING_DAYS};
+pub use {
+    self::password::{password_in, read_password},
+    self::tls::WARNING_DAYS,
+};

@@ -9,7 +9,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::tls::{TlsMaterial, crypto_provider};
+use super::tls_material::TlsMaterial;
+use super::trust::crypto_provider;
 
 /// Returns the certificate's expiry time in milliseconds since the Unix epoch, or 0 if the certificate cannot
 /// be parsed.

@@ -27,6 +27,10 @@ impl PasswordFile {
     /// # Errors
     /// Fails if the file is unreadable or the password is too short. The message never contains the password.
     pub fn read_password_hash(&self) -> Result<(blake3::Hash, Option<String>), String> {
+        self.read_password_with(|password| blake3::hash(password.as_bytes()))
+    }
+
+    fn read_password_with<T>(&self, convert: impl FnOnce(&str) -> T) -> Result<(T, Option<String>), String> {
         let file = format!("{} ({})", text::display_path(&self.path), self.setting_name);
         let text = text::read(&self.path).map_err(|error| format!("cannot read {file}: {error}"))?;
         let password = extract_password(&text);
@@ -43,7 +47,7 @@ impl PasswordFile {
         let warning = oddity.map(|oddity| {
             format!("the password in {file} {oddity}; clients must send exactly the same characters")
         });
-        Ok((blake3::hash(password.as_bytes()), warning))
+        Ok((convert(password), warning))
     }
 }
 
@@ -140,6 +144,13 @@ impl PasswordState {
             _ => {}
         }
     }
+}
+
+#[deprecated(note = "use `PasswordFile`")]
+#[doc(hidden)]
+pub fn read_password(file: &std::path::Path, setting: &str) -> Result<String, String> {
+    let file = PasswordFile { path: file.to_owned(), setting_name: setting.to_owned() };
+    file.read_password_with(str::to_owned).map(|(password, _)| password)
 }
 
 #[deprecated(note = "renamed to `extract_password`")]

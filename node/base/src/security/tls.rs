@@ -3,23 +3,21 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
-use rustls::sign::SingleCertAndKey;
-use rustls::time_provider::TimeProvider;
+use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
 use sojourn_files::pem::{self, PemError};
 use sojourn_files::text;
 use tokio::sync::watch;
 
-use super::identity::{IdentityError, PeerIdentity};
+use super::identity::PeerIdentity;
 use super::own_certificate;
-use super::trust::{CrlClientVerifier, TrustStore, is_signed_by_any};
+pub use super::tls_error::TlsError;
+use super::tls_error::{file_error, unusable_files_error};
+use super::tls_material::TlsMaterial;
+use super::trust::{TrustStore, is_signed_by_any};
 use crate::env::Clock;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -60,54 +58,6 @@ struct TlsConfigs {
     /// The server configuration that does not request a client certificate.
     server_without_client_auth: Arc<ServerConfig>,
     tls_material: Arc<TlsMaterial>,
-}
-
-/// An error from loading a node's TLS configuration.
-#[derive(Debug, thiserror::Error)]
-pub enum TlsError {
-    /// A TLS file is unreadable or has invalid contents.
-    #[error("cannot read {what} from {path}: {detail}")]
-    File {
-        /// The kind of file, such as "the private key" or "the CA certificate".
-        what: &'static str,
-        /// The path of the file.
-        path: String,
-        /// The underlying I/O or parse error.
-        detail: String,
-    },
-    /// The private key does not match the certificate, or cannot be used.
-    #[error("cannot use the certificate {cert_path} with the key {key_path}: {reason}")]
-    InvalidKeyPair {
-        /// The path of the certificate file.
-        cert_path: String,
-        /// The path of the private key file.
-        key_path: String,
-        /// Why the key cannot be used with the certificate.
-        reason: PemError,
-    },
-    /// The files were read, but rustls cannot build a configuration from them.
-    #[error("cannot use the TLS files: {0}")]
-    Unusable(String),
-    /// The node's own certificate has no valid identity for this cluster.
-    #[error("invalid node certificate {path}: {reason}")]
-    Identity {
-        /// The path of the certificate file.
-        path: String,
-        /// Why the certificate's identity is invalid.
-        reason: IdentityError,
-    },
-    /// The node's own certificate was issued for a different identity.
-    #[error(
-        "the node certificate {path} was issued for {actual}, but the configuration specifies {expected}"
-    )]
-    OtherNode {
-        /// The path of the certificate file.
-        path: String,
-        /// The identity in the certificate.
-        actual: PeerIdentity,
-        /// The identity in the node's configuration.
-        expected: PeerIdentity,
-    },
 }
 
 impl NodeTls {
@@ -227,81 +177,6 @@ impl NodeTls {
     }
 }
 
-/// The parsed contents of the TLS files, and the clock for validating certificates.
-pub(super) struct TlsMaterial {
-    pub(super) trust_store: Arc<TrustStore>,
-    pub(super) certificate_chain: Vec<CertificateDer<'static>>,
-    certified_key: Arc<SingleCertAndKey>,
-    clock: Arc<dyn Clock>,
-}
-
-impl TlsMaterial {
-    fn build_server_config(&self) -> Result<ServerConfig, TlsError> {
-        let standard = WebPkiClientVerifier::builder_with_provider(
-            self.trust_store.root_certificates.clone(),
-            crypto_provider(),
-        );
-        let verifier = CrlClientVerifier {
-            standard_verifier: standard.build().map_err(unusable_files_error)?,
-            trust_store: self.trust_store.clone(),
-        };
-        let mut config = ServerConfig::builder_with_details(crypto_provider(), self.time_provider())
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(unusable_files_error)?
-            .with_client_cert_verifier(Arc::new(verifier))
-            .with_cert_resolver(self.certified_key.clone());
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(config)
-    }
-
-    /// Builds the server configuration without client authentication. It also allows TLS 1.2, because many
-    /// clients that log in with a password do not support TLS 1.3 yet.
-    fn build_server_config_without_client_auth(&self) -> Result<ServerConfig, TlsError> {
-        let builder = ServerConfig::builder_with_details(crypto_provider(), self.time_provider());
-        let builder = builder.with_safe_default_protocol_versions().map_err(unusable_files_error)?;
-        Ok(builder.with_no_client_auth().with_cert_resolver(self.certified_key.clone()))
-    }
-
-    /// Builds the client configuration. It does not check certificate revocation lists, so the caller must
-    /// use [`NodeTls::watch_peer_trust`] before it sends any data.
-    fn build_client_config(&self) -> Result<ClientConfig, TlsError> {
-        let mut config = ClientConfig::builder_with_details(crypto_provider(), self.time_provider())
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(unusable_files_error)?
-            .with_root_certificates(self.trust_store.root_certificates.clone())
-            .with_client_cert_resolver(self.certified_key.clone());
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(config)
-    }
-
-    fn now(&self) -> UnixTime {
-        UnixTime::since_unix_epoch(Duration::from_millis(self.clock.wall_ms()))
-    }
-
-    fn time_provider(&self) -> Arc<dyn TimeProvider> {
-        Arc::new(ClockTimeProvider(self.clock.clone()))
-    }
-}
-
-/// Makes rustls validate certificates against the node's `Clock`, which the simulator controls.
-struct ClockTimeProvider(Arc<dyn Clock>);
-
-impl std::fmt::Debug for ClockTimeProvider {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("ClockTimeProvider")
-    }
-}
-
-impl TimeProvider for ClockTimeProvider {
-    fn current_time(&self) -> Option<UnixTime> {
-        Some(UnixTime::since_unix_epoch(Duration::from_millis(self.0.wall_ms())))
-    }
-}
-
-pub(super) fn crypto_provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
 fn check_local_certificate_identity(
     path: &Path,
     chain: &[CertificateDer<'_>],
@@ -355,14 +230,6 @@ fn read_pem_file<T>(
 ) -> Result<T, TlsError> {
     let text = text::read_pem(path).map_err(|error| file_error(what, path, &error))?;
     parse(&text).map_err(|error| file_error(what, path, &error))
-}
-
-fn file_error(what: &'static str, path: &Path, detail: &dyn std::fmt::Display) -> TlsError {
-    TlsError::File { what, path: text::display_path(path), detail: detail.to_string() }
-}
-
-fn unusable_files_error(error: impl std::fmt::Display) -> TlsError {
-    TlsError::Unusable(error.to_string())
 }
 
 #[deprecated(note = "renamed to `CERTIFICATE_EXPIRY_WARNING_DAYS`")]

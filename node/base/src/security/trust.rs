@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
@@ -15,8 +16,6 @@ use webpki::{
     RevocationOptions, RevocationOptionsBuilder, UnknownStatusPolicy,
 };
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
-
-use super::tls::crypto_provider;
 
 /// The cluster's trusted CAs and their certificate revocation lists (CRLs).
 #[derive(Debug)]
@@ -169,4 +168,8 @@ impl ClientCertVerifier for CrlClientVerifier {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.standard_verifier.supported_verify_schemes()
     }
+}
+
+pub(super) fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }

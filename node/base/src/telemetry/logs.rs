@@ -123,6 +123,17 @@ impl Logs {
     }
 }
 
+/// Starts logging to standard error, without exporting traces.
+///
+/// # Errors
+/// Returns a message if the log filter is invalid.
+#[deprecated(note = "use `Logs::start`")]
+#[doc(hidden)]
+pub fn init_logs(config: &TelemetryConfig) -> Result<(), String> {
+    let config = TelemetryConfig { trace_endpoint: String::new(), ..config.clone() };
+    Logs::start(&config, "", Arc::new(crate::env::SystemClock::new())).map(drop)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,10 +18,8 @@ mod server;
 mod slots;
 mod startup;
 
-pub use admission::AdmissionPolicy;
-pub use admission::NodeRemovalCheck;
-pub use buffers::BufferCharge;
-pub use buffers::{BufferAccount, ClientBufferBudget};
+pub use admission::{AdmissionPolicy, NodeRemovalCheck};
+pub use buffers::{BufferAccount, BufferCharge, ClientBufferBudget};
 pub use channels::{PeerChannels, PeerExpectation, PeerRoutes, TlsChannels};
 pub use incoming::PeerConnection;
 pub use limits::TransportLimits;

@@ -34,8 +34,7 @@ pub mod value;
 pub mod varint;
 pub mod view;
 
-pub use auth::AuthBlock;
-pub use auth::AuthView;
+pub use auth::{AuthBlock, AuthView};
 pub use birth::CreationMetadata;
 pub use body::Body;
 pub use codec::{DecodeError, DecodeLimits, SkippedCounts};
@@ -55,8 +54,7 @@ pub use rotation::{IdVerdict, ReplacedId, Rotation};
 pub use secret::SecretHash;
 pub use stamp::Stamp;
 pub use state::{Liveness, Session, SessionState};
-pub use value::{AttributeRef, AttributeRefs, ValueView};
-pub use value::{Name, Value, ValueKind};
+pub use value::{AttributeRef, AttributeRefs, Name, Value, ValueKind, ValueView};
 pub use view::SessionView;
 
 // Former names of the items above.

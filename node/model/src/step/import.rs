@@ -1,7 +1,8 @@
 //! Imports an exported session by merging it into the local state. This module is pure: it uses no clock,
 //! randomness or I/O.
 
-use super::{StepContext, StepError, StepOutput};
+use super::error::StepError;
+use super::{StepContext, StepOutput};
 use crate::command::Reply;
 use crate::session::{Liveness, Session, SessionState};
 use crate::validate::limits::check_entry_counts;

@@ -9,6 +9,7 @@ use crate::session::{
     Stamp,
 };
 
+pub use self::error::StepError;
 use crate::command::{Changes, Command, Create, Expectation, Reply, Rotate, SetChange, Update};
 use crate::validate::limits::{
     check_change_sizes, check_create_timeouts, check_entry_counts, check_grace_period, check_login_size,
@@ -56,57 +57,6 @@ pub struct StepOutput {
     pub fragment: Option<Session>,
     /// The reply to the client.
     pub reply: Reply,
-}
-
-/// The reason why a command was rejected. A rejected command leaves the session unchanged.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum StepError {
-    /// The session does not exist.
-    #[error("session not found")]
-    NotFound,
-    /// The session's idle or absolute deadline has passed.
-    #[error("session expired")]
-    Expired,
-    /// The session has ended, and its ID can never be used again.
-    #[error("session revoked")]
-    Revoked,
-    /// The presented session ID was replaced by a rotation, and is no longer accepted.
-    #[error("session ID was replaced")]
-    Rotated,
-    /// The presented session ID was already replaced by a rotation. During its grace period, it is still
-    /// accepted for other commands, but not for another rotation.
-    #[error("session ID was already rotated")]
-    AlreadyRotated,
-    /// A live session with this ID already exists.
-    #[error("session already exists")]
-    AlreadyExists,
-    /// This replica has received changes to the session, but not its full state.
-    #[error("session is incomplete on this replica")]
-    Partial,
-    /// The write would make the session exceed a limit.
-    #[error("the write would exceed {field}: it needs {actual}, but at most {limit} is allowed")]
-    LimitExceeded {
-        /// The name of the limit that would be exceeded.
-        field: &'static str,
-        /// The maximum that the limit allows.
-        limit: u64,
-        /// The size or count that the write would have produced.
-        actual: u64,
-    },
-    /// A conditional update failed, because an attribute does not have the expected value.
-    #[error("expectation {index} is not met")]
-    NotAsExpected {
-        /// The zero-based index in `Update::expected` of the first precondition that failed.
-        index: usize,
-    },
-    /// An argument is malformed or out of range.
-    #[error("{field} {detail}")]
-    InvalidArgument {
-        /// The name of the invalid argument.
-        field: &'static str,
-        /// A description of what is wrong, or of the allowed values.
-        detail: String,
-    },
 }
 
 /// Applies a command to a session. `state` is `None` if the session does not exist.
@@ -464,6 +414,7 @@ fn apply_set_change(body: &Body, sets: &mut BTreeMap<Name, Members>, change: &Se
     }
 }
 
+pub(crate) mod error;
 mod import;
 pub mod overwrite;
 mod redis_key;

@@ -1,7 +1,8 @@
 //! Applies one write to a Redis key: an update of its current generation, a new generation, or a tombstone.
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use super::{StepContext, StepError, StepOutput, build_fragment, revocation_reply};
+use super::error::StepError;
+use super::{StepContext, StepOutput, build_fragment, revocation_reply};
 use crate::command::{GenerationCause, KeyAction, KeyWrite, NewGeneration, Reply, TtlChange};
 use crate::session::retention::OPEN_ENDED_TIMEOUT_MS;
 use crate::session::{Body, CreationMetadata, Generation, Revocation, Session, SessionState};

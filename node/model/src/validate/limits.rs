@@ -5,7 +5,7 @@ use crate::session::rotation::GRACE_MS_MAX;
 use crate::session::{AttributeRef, AuthBlock, Body, Members, SessionLimits, SkippedCounts};
 
 use crate::command::{Changes, Create};
-use crate::step::StepError;
+use crate::step::error::StepError;
 
 pub(crate) fn check_create_timeouts(create: &Create, limits: &SessionLimits) -> Result<(), StepError> {
     check_range(

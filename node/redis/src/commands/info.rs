@@ -127,8 +127,10 @@ impl ClientContext {
             }
             "Cluster" => fields.add_field("cluster_enabled", 0),
             _ => {
-                for (database, KeyCount { total_keys, keys_with_ttl }) in
-                    shared.info_stats.key_counts(shared).await
+                for (database, KeyCount { total_keys, keys_with_ttl }) in shared
+                    .info_stats
+                    .key_counts(&*shared.env.clock, &shared.key_service, &shared.namespace_by_database)
+                    .await
                 {
                     if total_keys > 0
                         && self.caller.can_see_namespace(&shared.namespace_by_database[database])

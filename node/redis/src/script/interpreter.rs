@@ -22,7 +22,7 @@ const SCRIPT_SOURCE_BYTES_MAX: usize = 256 << 10;
 const REUSED_INTERPRETER_HEAP_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
-    static IDLE: Cell<Option<Interpreter>> = const { Cell::new(None) };
+    static IDLE_INTERPRETER: Cell<Option<Interpreter>> = const { Cell::new(None) };
 }
 
 /// A script's source code, with its `KEYS` and `ARGV`.
@@ -61,10 +61,11 @@ pub(crate) fn check_syntax(text: &[u8]) -> Result<(), Reply> {
 }
 
 fn with_interpreter<T>(task: impl FnOnce(&Interpreter) -> Result<T, Reply>) -> Result<T, Reply> {
-    let interpreter = IDLE.take().map_or_else(Interpreter::new, Ok).map_err(lua_error_to_reply)?;
+    let interpreter =
+        IDLE_INTERPRETER.take().map_or_else(Interpreter::new, Ok).map_err(lua_error_to_reply)?;
     let outcome = task(&interpreter);
     if interpreter.lua.used_memory() <= REUSED_INTERPRETER_HEAP_BYTES_MAX {
-        IDLE.set(Some(interpreter));
+        IDLE_INTERPRETER.set(Some(interpreter));
     }
     outcome
 }

@@ -1,11 +1,18 @@
 //! Runs the pure replication core, and performs its I/O: links, timers, log reads and transfers.
 
+mod broadcasting;
+mod confirmations;
 mod dial;
 mod effects;
+mod fetching;
+mod forwarding;
 mod hello;
+pub(crate) mod key_requests;
 mod link;
 mod outgoing;
 mod probe;
+mod region_access;
+pub(crate) mod request_stream;
 mod sent_bytes;
 mod service;
 mod sync_report;
@@ -45,15 +52,15 @@ pub use {self::hello::Refusal, self::sync_report::complete_all};
 #[doc(hidden)]
 pub use self::hello::{caller, hello};
 
+use self::forwarding::ForwardRpc;
+use self::key_requests::{RedisKeyRequestHandler, RedisKeysRpc};
 use self::outgoing::OutgoingItem;
+use self::request_stream::RequestStreams;
 use super::acks::ConfirmationTracker;
 use super::config::ReplicationConfig;
 use super::core::{HandoverProgress, PeerState, RegionConnectivity, ReplicationCore, Topology};
-use super::forward::ForwardRpc;
-use super::key_requests::{RedisKeyRequestHandler, RedisKeysRpc};
 use super::region::RegionOwnershipState;
 use super::replica::{MembershipReporter, Replica};
-use super::request_stream::RequestStreams;
 
 /// How often a node that is shutting down checks whether its peers have received its writes.
 const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -74,8 +81,8 @@ pub(crate) struct ReplicationContext {
     /// Notified after each event that the replication core handles, because any event may change which writes
     /// the peers are known to have.
     pub(crate) peer_state_notifier: Notify,
-    pub(crate) forwarded_request_streams: RequestStreams<ForwardRpc>,
-    pub(crate) redis_key_request_streams: RequestStreams<RedisKeysRpc>,
+    forwarded_request_streams: RequestStreams<ForwardRpc>,
+    redis_key_request_streams: RequestStreams<RedisKeysRpc>,
     pub(crate) redis_key_request_handler: OnceLock<Weak<dyn RedisKeyRequestHandler>>,
     pub(crate) region_ownership: RegionOwnershipState,
     /// Whether peers must support key generations, the version numbers of Redis keys that were deleted and

@@ -15,12 +15,12 @@ pub const PARTIAL_RECORDS_PER_FETCH_MAX: usize = 64;
 ///
 /// A record that this node has lost no longer counts as missing if no replica returns it and some replica has
 /// provably deleted it.
-pub async fn repair_partial_records<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+pub async fn repair_partial_records<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
     partition: Partition,
     mut missing: Vec<Key>,
     replicas: Vec<ReplicaId>,
-    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> Answer,
+    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> FetchFuture,
 ) -> (Vec<Key>, Vec<ReplicaId>) {
     let mut responded = Vec::new();
     let mut absent_at_peer = Vec::new();
@@ -68,12 +68,12 @@ pub const COMPLETED_KEYS_MAX: usize = PARTIAL_RECORDS_PER_FETCH_MAX;
 
 #[deprecated(note = "renamed to `repair_partial_records`")]
 #[doc(hidden)]
-pub async fn complete<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+pub async fn complete<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
     partition: Partition,
     missing: Vec<Key>,
     replicas: Vec<ReplicaId>,
-    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> Answer,
+    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> FetchFuture,
 ) -> (Vec<Key>, Vec<ReplicaId>) {
     repair_partial_records(engine, partition, missing, replicas, fetch_from).await
 }

@@ -30,13 +30,13 @@ pub struct ReadShortfall {
 ///
 /// # Errors
 /// Too few replicas responded within `timeout`.
-pub async fn read_from_quorum<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+pub async fn read_from_quorum<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     mut membership: MembershipWatch,
     me: ReplicaId,
     partition: Partition,
     level: Consistency,
     timeout: Duration,
-    fetch_from: impl Fn(ReplicaId) -> Answer,
+    fetch_from: impl Fn(ReplicaId) -> FetchFuture,
 ) -> Result<Vec<PeerRecord>, ReadShortfall> {
     let query = |replica| {
         let response = fetch_from(replica);
@@ -90,13 +90,13 @@ pub async fn read_from_quorum<Answer: Future<Output = Option<(u64, Vec<PeerRecor
 
 #[deprecated(note = "renamed to `read_from_quorum`")]
 #[doc(hidden)]
-pub async fn gather<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+pub async fn gather<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     membership: MembershipWatch,
     me: ReplicaId,
     partition: Partition,
     level: Consistency,
     timeout: Duration,
-    fetch_from: impl Fn(ReplicaId) -> Answer,
+    fetch_from: impl Fn(ReplicaId) -> FetchFuture,
 ) -> Result<Vec<PeerRecord>, ReadShortfall> {
     read_from_quorum(membership, me, partition, level, timeout, fetch_from).await
 }

@@ -79,16 +79,14 @@ pub use write::WriteResult;
 #[doc(hidden)]
 pub use {
     self::options::{consistency, durability},
+    self::progress::Progress,
     self::read::ReadAnswer,
+    self::replicas::Replicas,
     self::revoke::Revoked,
     self::router::Place,
+    self::validation::check_reason,
     self::write::Written,
 };
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use {self::progress::Progress, self::replicas::Replicas, self::validation::check_reason};
 
 use self::principals::GlobalRecordReader;
 

@@ -24,8 +24,7 @@ use std::sync::Arc;
 pub use batch::BatchRead;
 pub(crate) use forward::SessionIdCipher;
 pub use ids::is_well_formed_id;
-pub use permit::Permit;
-pub use permit::required_role;
+pub use permit::{Permit, required_role};
 pub use request::{MalformedOperation, RequestSource, SessionRequest, SessionResponse};
 pub use sessions::RequestWaitReason;
 

@@ -10,9 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use sojourn_base::env::Now;
 use tokio::sync::watch;
 
-use super::Engine;
 use super::error::EngineError;
-use super::shared::EngineShared;
 
 /// The result of comparing this node's wall clock with its peers' clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,7 +87,7 @@ pub(super) struct ClockGuard {
     /// The expected difference between the wall clock and the monotonic clock in milliseconds, or
     /// `NO_EXPECTED_CLOCK_DIFFERENCE` if there is no expectation.
     expected_wall_minus_monotonic_ms: AtomicI64,
-    verdict_sender: watch::Sender<ClockVerdict>,
+    pub(super) verdict_sender: watch::Sender<ClockVerdict>,
 }
 
 impl ClockGuard {
@@ -104,7 +102,7 @@ impl ClockGuard {
         }
     }
 
-    fn set_verdict(&self, verdict: ClockVerdict) {
+    pub(super) fn set_verdict(&self, verdict: ClockVerdict) {
         self.expected_wall_minus_monotonic_ms
             .store(verdict.expected_ms.unwrap_or(NO_EXPECTED_CLOCK_DIFFERENCE), Ordering::Relaxed);
         self.is_out_of_sync.store(verdict.state == ClockState::Off, Ordering::Relaxed);
@@ -117,7 +115,7 @@ impl ClockGuard {
     }
 
     /// Returns the wall clock time in milliseconds, or an error if the clock cannot be trusted.
-    fn trusted_wall_ms(&self, now: Now) -> Result<u64, ClockError> {
+    pub(super) fn trusted_wall_ms(&self, now: Now) -> Result<u64, ClockError> {
         if self.is_waiting_for_peers.load(Ordering::Relaxed) {
             return Err(ClockError::Waiting);
         }
@@ -141,7 +139,7 @@ impl ClockGuard {
 
     /// Returns the wall clock time in milliseconds if it is safe to delete records based on it. Deletion is
     /// irreversible, so the clock must agree with the majority, unless this is the only node.
-    fn wall_ms_for_deletion(&self, now: Now) -> Option<u64> {
+    pub(super) fn wall_ms_for_deletion(&self, now: Now) -> Option<u64> {
         let is_confirmed =
             matches!(self.verdict_sender.borrow().state, ClockState::Agreed | ClockState::Alone);
         self.trusted_wall_ms(now).ok().filter(|_| is_confirmed)
@@ -167,68 +165,5 @@ fn log_verdict(verdict: ClockVerdict) {
         ClockState::Agreed => sojourn_base::info!(offset_ms, "this node's clock agrees with the majority"),
         ClockState::Unheard => sojourn_base::info!("cannot check this node's clock: no peer has responded"),
         ClockState::Alone => sojourn_base::info!("skipping the clock check because this is the only node"),
-    }
-}
-
-impl Engine {
-    /// Sets the result of the latest comparison between this node's clock and its peers' clocks.
-    pub fn set_clock_verdict(&self, verdict: ClockVerdict) {
-        self.shared.clock_guard.set_verdict(verdict);
-    }
-
-    /// Returns this node's wall clock minus the median of all nodes' clocks, in milliseconds.
-    ///
-    /// This method holds no lock after it returns. Borrowing the value from a subscription instead could
-    /// deadlock, because the task that updates it holds other locks that the caller may need next.
-    #[must_use]
-    pub fn clock_offset_ms(&self) -> i64 {
-        self.shared.clock_guard.verdict_sender.borrow().offset_ms
-    }
-
-    /// Subscribes to the results of comparing this node's clock with its peers' clocks.
-    #[must_use]
-    pub fn clock_verdicts(&self) -> watch::Receiver<ClockVerdict> {
-        self.shared.clock_guard.verdict_sender.subscribe()
-    }
-
-    /// Returns the latest wall clock time that was recorded on disk before this startup, in milliseconds
-    /// since the Unix epoch, or 0 if there is none.
-    #[must_use]
-    pub fn previous_run_wall_ms(&self) -> u64 {
-        self.shared.previous_run_wall_ms
-    }
-
-    /// Returns the current wall clock time for expiry checks, in milliseconds since the Unix epoch.
-    ///
-    /// # Errors
-    /// Returns [`ClockError`] if the clock cannot be trusted.
-    pub fn trusted_wall_ms(&self) -> Result<u64, ClockError> {
-        self.shared.trusted_wall_ms()
-    }
-}
-
-impl EngineShared {
-    pub(super) fn trusted_wall_ms(&self) -> Result<u64, ClockError> {
-        self.clock_guard.trusted_wall_ms(self.env.clock.now())
-    }
-
-    /// Returns the wall clock time in milliseconds, or `None` if the clock is not verified well enough to
-    /// delete records.
-    pub(super) fn wall_ms_for_deletion(&self) -> Option<u64> {
-        self.clock_guard.wall_ms_for_deletion(self.env.clock.now())
-    }
-}
-
-impl Engine {
-    #[deprecated(note = "renamed to `set_clock_verdict`")]
-    #[doc(hidden)]
-    pub fn set_clock(&self, verdict: ClockVerdict) {
-        self.set_clock_verdict(verdict)
-    }
-
-    #[deprecated(note = "renamed to `previous_run_wall_ms`")]
-    #[doc(hidden)]
-    pub fn earlier_wall_ms(&self) -> u64 {
-        self.previous_run_wall_ms()
     }
 }

@@ -39,6 +39,7 @@ mod stats;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod trusted_time;
 mod workers;
 mod write;
 
@@ -52,8 +53,7 @@ pub use error::{CausalTokenPending, EngineError};
 pub use feeds::{CommitFeed, KeyFeed, UnreadEntries};
 pub use log::{LogEntry, LogPosition};
 pub use namespace_usage::NamespaceUsage;
-pub use read::PREFETCH_BATCH_SIZE;
-pub use read::{LogPage, LogRange, Record};
+pub use read::{LogPage, LogRange, PREFETCH_BATCH_SIZE, Record};
 pub use remote::{AppliedEntries, Gap, RejectedEntry, WriteCoverage};
 pub use sojourn_model::command::{
     Changes, Command, Create, Expectation, GenerationCause, KeyAction, KeyWrite, NewGeneration, Reply,
@@ -61,8 +61,7 @@ pub use sojourn_model::command::{
 };
 pub use sojourn_model::step::{StepContext, StepError, StepOutput, step};
 pub use stats::EngineStats;
-pub use write::LoggedWrite;
-pub use write::{Committed, Durability, ExecuteOptions};
+pub use write::{Committed, Durability, ExecuteOptions, LoggedWrite};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]

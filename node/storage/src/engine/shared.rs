@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::EngineConfig;
 use super::checkpoint::rollback::DiskRollbackDetector;
 use super::clock::ClockGuard;
-use super::disk::load::DiskReadQueue;
+use super::disk::read_queue::DiskReadQueue;
 use super::error::EngineError;
 use super::feeds::commits::CommitRingBuffer;
 use super::feeds::ended_cache::EndedSessionCache;
@@ -23,7 +23,7 @@ use super::namespace_usage::NamespaceUsageTracker;
 use super::partition::{GlobalPartitionFilter, PartitionState};
 use super::remote::deferred::DeferredWriteQueue;
 use super::stats::EventCounters;
-use super::write::throttle::WriteThrottle;
+
 use crate::store::Store;
 
 /// A partition's state behind its mutex, with a notifier for the tasks that wait on the partition.
@@ -140,4 +140,12 @@ fn adjust_total(total: &AtomicUsize, before: usize, after: usize) -> (usize, usi
 
 pub(super) fn unknown_partition_error(partition: Partition) -> EngineError {
     EngineError::invalid_argument("partition", format!("{} does not exist", partition.0))
+}
+
+#[derive(Default)]
+pub(in crate::engine) struct WriteThrottle {
+    /// The monotonic clock time until which writes must wait, in microseconds, or 0 if writes are not
+    /// throttled.
+    pub(super) throttled_until_us: AtomicU64,
+    pub(super) unthrottle_notify: Notify,
 }

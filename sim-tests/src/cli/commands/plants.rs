@@ -13,10 +13,10 @@ pub(crate) fn run(_args: &PlantsArgs) -> Result<(), CliError> {
 }
 
 #[cfg(feature = "planted-bugs")]
-pub(crate) use self::hunt::run;
+pub(crate) use self::detection::run;
 
 #[cfg(feature = "planted-bugs")]
-mod hunt {
+mod detection {
     use sojourn_node::injected_bugs::InjectedBug;
     use sojourn_sim::injected_bugs::{BugDetection, find_bug, level_for_bug, search_for_bug};
     use sojourn_sim::plan::Level;
@@ -103,7 +103,7 @@ mod hunt {
             };
             table.add_row([
                 bug.name().to_owned(),
-                bug.what().to_owned(),
+                bug.description().to_owned(),
                 level.to_owned(),
                 detected_by,
                 seeds,

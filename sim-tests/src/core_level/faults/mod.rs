@@ -18,7 +18,7 @@ use sojourn_node::store::SimDisk;
 use self::effects::ExpectedEffect;
 use self::poison::PoisonFaultTracker;
 pub(super) use self::poison::{POISON_ATTRIBUTE, contains_poison_attribute};
-use super::world::World;
+use super::World;
 use crate::plan::{Fault, NodeId, Plan, PlannedFault};
 use crate::record::{NodeState, RunEvent};
 

@@ -7,9 +7,8 @@ use sojourn_node::session::ReplicaId;
 use sojourn_proto::replication::v1 as pb;
 
 use super::{ConnectionEnd, Frame, LinkConnection};
-use crate::core_level::layout;
 use crate::core_level::node::parse_node_address;
-use crate::core_level::world::World;
+use crate::core_level::{World, layout};
 use crate::plan::{Fault, NodeId};
 
 /// If a link stayed open for at least this many microseconds, the reconnect backoff is reset to its minimum.

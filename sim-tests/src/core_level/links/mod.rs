@@ -17,9 +17,9 @@ use sojourn_node::session::Origin;
 use sojourn_proto::replication::v1 as pb;
 
 use self::stream::FrameStream;
+use super::World;
 use super::faults::contains_poison_attribute;
 use super::node::OpenLink;
-use super::world::World;
 use crate::plan::NodeId;
 use crate::record::RunEvent;
 

@@ -7,7 +7,7 @@ use sojourn_node::replication::{IncomingBatch, Replica};
 use sojourn_node::session::{Dot, Partition};
 
 use super::Frame;
-use crate::core_level::world::World;
+use crate::core_level::World;
 use crate::plan::NodeId;
 
 impl World {

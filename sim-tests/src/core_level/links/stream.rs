@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use sojourn_node::env::Rng;
 
 use super::{Frame, LinkConnection};
+use crate::core_level::World;
 use crate::core_level::network::{NetworkFault, Reachability};
-use crate::core_level::world::World;
 use crate::plan::NetworkPartitionMode;
 
 /// TCP's initial retransmission timeout.

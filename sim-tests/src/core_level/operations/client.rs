@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_node::coordinator::{SessionTarget, WriteOptions};
-use sojourn_node::engine;
-use sojourn_node::replication;
 use sojourn_node::session::{Origin, Partition, ReplicaId, VersionVector};
+use sojourn_node::{engine, replication};
 
 use super::id::session_id_to_hash;
 use super::request::{ClientRequest, encode_causal_token, request_for_action};
 use super::{ClientSessions, send_request};
-use crate::core_level::world::World;
+use crate::core_level::World;
 use crate::plan::{Action, Consistency, Durability, NodeId, PlannedOperation, TokenChoice};
 use crate::record::{IdVersion, ObservedState, Rejection, RequestResult, RunEvent};
 

@@ -9,8 +9,7 @@ use tokio::sync::oneshot;
 
 use super::request::ClientRequest;
 use super::serve::{NodeResponse, handle_request};
-use crate::core_level::layout;
-use crate::core_level::world::World;
+use crate::core_level::{World, layout};
 use crate::plan::NodeId;
 use crate::record::{Rejection, RequestResult};
 

@@ -18,8 +18,8 @@ use sojourn_node::status::{Failure, Reason};
 use super::NAMESPACE;
 use super::id::hash_to_session_id;
 use super::request::{ClientRequest, RequestKind};
+use crate::core_level::World;
 use crate::core_level::node::NodeContext;
-use crate::core_level::world::World;
 use crate::plan::NodeId;
 use crate::record::{ObservedContent, ObservedState, Rejection, RequestResult};
 

@@ -31,7 +31,8 @@ use crate::plan::{
     Action, Consistency, Durability, FaultClass, IdChoice, NodeId, Plan, PlannedOperation, SessionId,
     TokenChoice, has_redis_workload,
 };
-use crate::record::{IdVersion, RequestResult, RunEvent, SharedRecorder};
+use crate::record::{IdVersion, RequestResult, RunEvent};
+use crate::recorder::SharedRecorder;
 use crate::retry_policy::may_retry_on_other_node;
 
 /// The delay before a client retries a failed step, such as connecting or resolving a replica ID.

@@ -8,7 +8,7 @@ use super::super::world::World;
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
 use crate::plan::NodeId;
 use crate::record::NodeState;
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 pub(super) fn inject_address_change(world: &mut World, nodes: &[NodeId]) -> MaybeActiveFault {
     let nodes: Vec<_> = nodes.iter().filter_map(|node| world.reserve_node_for_fault(*node)).collect();

@@ -12,7 +12,7 @@ use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
 use super::membership::reserve_removable_node;
 use crate::plan::Fault;
 use crate::record::{DiskLoss, NodeState, RunEvent};
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 /// How long a removed node may take to exit.
 const REMOVED_NODE_EXIT_TIMEOUT_US: u64 = 10_000_000;

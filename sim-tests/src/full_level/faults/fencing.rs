@@ -12,7 +12,7 @@ use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
 use super::membership::{NodeRemoval, replica_id_of_node};
 use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, NodeState, RunEvent};
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 /// How long the cluster may take to reject a node that must not be a member. The timeout restarts while a
 /// network fault affects the node.

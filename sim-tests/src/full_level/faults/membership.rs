@@ -11,7 +11,7 @@ use super::super::world::{ClusterKeyChoice, World};
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
 use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, NodeState, RunEvent};
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 /// How long a node may hand over its partitions before it is removed from the cluster.
 const DRAIN_DURATION_US: u64 = 4_000_000;

@@ -5,6 +5,7 @@ mod address_change;
 mod disk;
 mod drain;
 mod fencing;
+mod inject;
 mod membership;
 mod network;
 mod power;
@@ -16,7 +17,7 @@ use self::active_fault::{ActiveFault, FaultProgress};
 use super::world::World;
 use crate::plan::{FaultClass, Plan, PlannedFault};
 use crate::record::RunEvent;
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 /// Starts, advances and ends the plan's faults as simulated time passes.
 pub(super) struct FaultScheduler {
@@ -51,7 +52,7 @@ impl FaultScheduler {
         {
             let ends_at_us = chaos_start_us + (next.at_ms + next.lasts_ms) * 1_000;
             let Some((fault_index, planned)) = self.pending_faults.pop_front() else { break };
-            if let Some(handler) = active_fault::inject_fault(world, fault_index, &planned.fault)? {
+            if let Some(handler) = inject::inject_fault(world, fault_index, &planned.fault)? {
                 let class = planned.fault.class();
                 world.recorder.record(RunEvent::FaultStarted { fault_index, class });
                 let is_effect_recorded = false;

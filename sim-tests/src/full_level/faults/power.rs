@@ -11,7 +11,7 @@ use super::network::links_between;
 use crate::env::LinkEffect;
 use crate::plan::{Fault, NodeId};
 use crate::record::NodeState;
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 /// How long a rolling restart waits for one node to stop and become ready again, before it continues with the
 /// next node.

@@ -3,7 +3,7 @@
 use super::super::blackboard::BackupStep;
 use super::super::world::World;
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
-use crate::run::RunError;
+use crate::run_error::RunError;
 
 pub(super) fn inject_backup_and_restore(world: &World, region: usize) -> MaybeActiveFault {
     let is_idle = matches!(*world.shared_state.backup_step.borrow(), BackupStep::Idle { .. });

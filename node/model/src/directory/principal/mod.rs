@@ -12,8 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use crdts::CvRDT;
 
-use super::entry::SessionListEntry;
-use super::entry::SessionListEntryHeader;
+use super::entry::{SessionListEntry, SessionListEntryHeader};
 use crate::command::{Changes, SetChange};
 use crate::session::codec::excerpt;
 use crate::session::epoch::{ENDED_SESSIONS_SET, GLOBAL_LOGOUTS_SET, covers};

@@ -24,17 +24,18 @@ const LRAND48_OUTPUT_MAX: u64 = i32::MAX as u64;
 static SHARED_GENERATOR_STATE: AtomicU64 = AtomicU64::new(DEFAULT_SEED << 16 | LRAND48_INITIAL_LOW_BITS);
 
 thread_local! {
-    static SEEDED: Cell<Option<u64>> = const { Cell::new(None) };
+    static SEEDED_GENERATOR_STATE: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 /// Discards any seed that the previous script on this thread set with `math.randomseed`.
 pub(in crate::script) fn reset_random_seed() {
-    SEEDED.set(None);
+    SEEDED_GENERATOR_STATE.set(None);
 }
 
 pub(super) fn install_random_functions(lua: &Lua, math: &Table) -> mlua::Result<()> {
     define_function(lua, math, "randomseed", |_, arguments| {
-        SEEDED.set(Some(u64::from(arguments.integer_at(1)? as u32) << 16 | LRAND48_INITIAL_LOW_BITS));
+        SEEDED_GENERATOR_STATE
+            .set(Some(u64::from(arguments.integer_at(1)? as u32) << 16 | LRAND48_INITIAL_LOW_BITS));
         Ok(())
     })?;
     define_function(lua, math, "random", |lua, arguments| {
@@ -55,11 +56,11 @@ pub(super) fn install_random_functions(lua: &Lua, math: &Table) -> mlua::Result<
 
 /// Returns the next pseudorandom number in `[0, 1)`.
 fn next_random_fraction() -> f64 {
-    let previous = SEEDED.get().unwrap_or(SHARED_GENERATOR_STATE.load(Ordering::Relaxed));
+    let previous = SEEDED_GENERATOR_STATE.get().unwrap_or(SHARED_GENERATOR_STATE.load(Ordering::Relaxed));
     let state =
         previous.wrapping_mul(LRAND48_MULTIPLIER).wrapping_add(LRAND48_INCREMENT) & LRAND48_STATE_MASK;
-    match SEEDED.get() {
-        Some(_) => SEEDED.set(Some(state)),
+    match SEEDED_GENERATOR_STATE.get() {
+        Some(_) => SEEDED_GENERATOR_STATE.set(Some(state)),
         None => SHARED_GENERATOR_STATE.store(state, Ordering::Relaxed),
     }
     ((state >> 17) % LRAND48_OUTPUT_MAX) as f64 / LRAND48_OUTPUT_MAX as f64

@@ -17,41 +17,15 @@ use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
-use super::owner::{OwnerOperation, OwnerRequest, OwnerResponse};
+use super::key_state::{LegacyRecord, LegacySearchResult, TransactionKeyState};
+use super::owner_messages::{OwnerOperation, OwnerRequest, OwnerResponse};
 use super::record::record_version;
-use super::transaction::TransactionKeyState;
 use super::{KeyService, KeyStatus, name, wire};
 use crate::coordinator::{Deadline, RedisKeyPolicy};
 
 /// The maximum number of times that data format 5 allowed one key to be reused. Each reuse was stored as a
 /// separate, numbered record, called a legacy generation.
 const LEGACY_GENERATIONS_MAX: u32 = 1 << 20;
-
-/// The result of searching for a key's current record among its legacy generations, the numbered records that
-/// data format 5 created for each reuse of the key.
-pub(super) struct LegacySearchResult {
-    pub(super) legacy_generation: u32,
-    /// The hash of the found record at the time of the search. `last_ended_status` and
-    /// `absolute_deadline_ms_max` are valid only while the record still has this hash.
-    pub(super) record_version: u64,
-    /// If the key is not live in any of its numbered records from data format 5, its status in the most
-    /// recent one.
-    pub(super) last_ended_status: Option<KeyStatus>,
-    /// The latest absolute deadline that a new record in data format 5 may have, in milliseconds since the
-    /// Unix epoch. The record must not outlive the tombstones of the key's earlier records, because the
-    /// search needs them to find it.
-    pub(super) absolute_deadline_ms_max: Option<u64>,
-}
-
-/// One of the numbered records that data format 5 created for each reuse of a key.
-struct LegacyRecord {
-    record_key: Key,
-    encoded_record: Bytes,
-    status: KeyStatus,
-    /// When the record will be garbage-collected, in milliseconds since the Unix epoch. Set only for a record
-    /// in data format 5 that is no longer live.
-    retained_until_ms: Option<u64>,
-}
 
 impl KeyService {
     /// Finds which of a key's numbered records from data format 5 has its current content, and points `slot`

@@ -15,7 +15,7 @@ use sojourn_model::session::retention::RECORD_RETENTION_MS;
 use sojourn_model::session::{Key, Liveness, Partition, SessionView};
 use sojourn_replication::PartitionOwner;
 
-use super::owner::{CommitRequest, OwnerOperation, OwnerRequest};
+use super::owner_messages::{CommitRequest, OwnerOperation, OwnerRequest};
 use super::record::record_version;
 use super::{KeyService, KeyStatus};
 

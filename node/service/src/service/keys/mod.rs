@@ -15,12 +15,14 @@
 
 mod attempt;
 mod format;
+mod key_state;
 mod legacy;
 mod limits;
 mod locks;
 mod maintenance;
 mod name;
 mod owner;
+mod owner_messages;
 mod record;
 mod route;
 mod scan;

@@ -1,6 +1,5 @@
 //! Runs key operations on a partition's owner, both for this node's clients and for other nodes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,69 +11,11 @@ use sojourn_model::session::{AuthBlock, Key, Partition, SessionView};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 
 use super::locks::KeyLockGuard;
+use super::owner_messages::{CommitRequest, OwnerOperation, OwnerRequest, OwnerResponse};
 use super::record::record_version;
 use super::write::ApplyOutcome;
-use super::{KeyService, ScanResult, UnacknowledgedWrites};
+use super::{KeyService, UnacknowledgedWrites};
 use crate::coordinator::{Deadline, RedisKeyPolicy};
-
-/// A request to a partition's owner, the replica that commits the partition's Redis writes in its region. All
-/// keys in the request have the same owner.
-#[derive(Clone, Debug)]
-pub(super) struct OwnerRequest {
-    pub(super) namespace: Arc<str>,
-    /// The keys in ascending order, which is the order in which they are locked.
-    pub(super) record_keys: Vec<Key>,
-    pub operation: OwnerOperation,
-}
-
-#[derive(Clone, Debug)]
-pub(super) enum OwnerOperation {
-    /// Reads the keys' records, and locks the keys unless `transaction_id` is 0.
-    Read {
-        transaction_id: u64,
-        needs_cross_region_lookup: bool,
-    },
-    Commit(CommitRequest),
-    /// Releases the locks of a transaction.
-    Abort {
-        transaction_id: u64,
-    },
-    /// Scans a partition's records. If `OwnerRequest::record_keys` is not empty, the scan resumes after its
-    /// first key.
-    Scan {
-        partition: Partition,
-        records_max: usize,
-        include_key_names: bool,
-    },
-}
-
-/// The writes that a transaction sends to one partition owner, with the record versions that the writes are
-/// based on.
-#[derive(Clone, Debug)]
-pub(super) struct CommitRequest {
-    pub(super) transaction_id: u64,
-    /// For each key, the version of the record that the transaction read.
-    pub(super) expected_versions: Vec<u64>,
-    /// The writes, each with the index of its key in the request.
-    pub(super) writes: Vec<(usize, KeyWrite)>,
-    /// Whether the transaction is committed in several requests, some of which may already have been applied.
-    /// Such a transaction can no longer be restarted after a conflict.
-    pub(super) is_commit_decided: bool,
-}
-
-#[derive(Debug)]
-pub(super) enum OwnerResponse {
-    /// The records of the requested keys, in order, with empty bytes for a missing record. If the records do
-    /// not fit in one message, the response has only the first ones, and always at least one.
-    Records(Vec<Bytes>),
-    Done,
-    ScanPage(ScanResult),
-    /// This node has no lease for the keys' partitions, or cannot accept the request right now. Nothing was
-    /// changed.
-    NotOwner,
-    /// A key is locked, or has changed since it was read. Nothing was changed.
-    Conflict,
-}
 
 impl KeyService {
     pub(super) async fn serve_as_owner(

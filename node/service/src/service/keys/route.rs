@@ -7,9 +7,8 @@ use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_replication::PartitionOwner;
 use sojourn_replication::core::NEIGHBOR_TIMEOUT;
 
-use super::KeyService;
-use super::owner::{OwnerOperation, OwnerRequest, OwnerResponse};
-use super::wire;
+use super::owner_messages::{OwnerOperation, OwnerRequest, OwnerResponse};
+use super::{KeyService, wire};
 use crate::coordinator::{Deadline, PartitionLocation};
 
 /// The maximum delay before a key operation is retried. The retry happens earlier if the region's partition

@@ -9,7 +9,7 @@ use sojourn_model::session::view::ContentEntry;
 use sojourn_model::session::{Key, Partition, SessionView};
 use sojourn_replication::GRPC_MESSAGE_TARGET_BYTES;
 
-use super::owner::{OwnerOperation, OwnerRequest, OwnerResponse};
+use super::owner_messages::{OwnerOperation, OwnerRequest, OwnerResponse};
 use super::{KEY_NAME_ATTRIBUTE, KeyService, KeyStatus, LiveKey, wire};
 use crate::access::Role;
 use crate::service::Permit;

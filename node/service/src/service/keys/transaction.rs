@@ -20,9 +20,10 @@ use sojourn_model::session::{Generation, Key, SessionView};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 use tokio::sync::SemaphorePermit;
 
-use super::legacy::LegacySearchResult;
+use super::key_state::TransactionKeyState;
 use super::locks::LOCK_TTL;
-use super::owner::{CommitRequest, OwnerOperation, OwnerRequest, OwnerResponse, partially_applied_error};
+use super::owner::partially_applied_error;
+use super::owner_messages::{CommitRequest, OwnerOperation, OwnerRequest, OwnerResponse};
 use super::record::record_version;
 use super::write::method_for_write;
 use super::{
@@ -52,16 +53,6 @@ pub enum HandlerOutcome {
     Commit(Vec<(usize, KeyWrite)>),
     /// The handler needs these additional keys. It is called again with them appended to the list.
     NeedsMoreKeys(Vec<Bytes>),
-}
-
-/// One key of a transaction, with its record and the node that commits its writes.
-pub(super) struct TransactionKeyState {
-    pub(super) key_name: Bytes,
-    pub(super) record_key: Key,
-    pub(super) legacy_search_result: Option<LegacySearchResult>,
-    /// The encoded record. Empty if the key has no record.
-    encoded_record: Bytes,
-    owner: PartitionOwner,
 }
 
 /// The state of one Redis request on the slow path. Dropping the transaction releases its key locks.

@@ -15,7 +15,7 @@ use sojourn_proto::replication::v1::key_request::Operation as Kind;
 use sojourn_proto::session::v1 as session;
 use sojourn_replication::RedisKeyRequestHandler;
 
-use super::owner::{CommitRequest, OwnerOperation, OwnerRequest, OwnerResponse};
+use super::owner_messages::{CommitRequest, OwnerOperation, OwnerRequest, OwnerResponse};
 use super::{KeyService, ScanResult};
 
 impl RedisKeyRequestHandler for KeyService {

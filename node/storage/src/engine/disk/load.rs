@@ -3,7 +3,6 @@
 //! Handing a read to another thread costs more than most reads do. A reader thread therefore keeps serving
 //! queued reads until the queue is empty.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -17,34 +16,6 @@ use crate::engine::partition::{LoadedRecord, StoreReadOutcome};
 use crate::engine::shared::EngineShared;
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
-
-/// The maximum number of threads that read records concurrently.
-const READER_THREADS_MAX: usize = 8;
-
-/// The number of queued reads per running reader thread above which another thread is started.
-const QUEUED_READS_PER_THREAD_MAX: usize = 8;
-
-/// The record reads that are waiting for a reader thread.
-#[derive(Default)]
-pub(in crate::engine) struct DiskReadQueue {
-    pending_reads: VecDeque<(Key, oneshot::Sender<Result<StoreReadOutcome, StoreError>>)>,
-    reader_thread_count: usize,
-}
-
-impl DiskReadQueue {
-    /// Queues a read. Returns true if the caller must start another reader thread.
-    fn enqueue(
-        &mut self,
-        key: Key,
-        result_sender: oneshot::Sender<Result<StoreReadOutcome, StoreError>>,
-    ) -> bool {
-        self.pending_reads.push_back((key, result_sender));
-        let needs_thread = self.reader_thread_count < READER_THREADS_MAX
-            && self.pending_reads.len() > QUEUED_READS_PER_THREAD_MAX * self.reader_thread_count;
-        self.reader_thread_count += usize::from(needs_thread);
-        needs_thread
-    }
-}
 
 impl EngineShared {
     /// Reads a record from the store after a cache miss. `evictions` is the partition's eviction count at the

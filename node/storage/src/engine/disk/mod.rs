@@ -10,6 +10,7 @@
 
 mod digest_rebuild;
 pub(super) mod load;
+pub(super) mod read_queue;
 pub(super) mod salvage;
 
 use std::sync::Arc;

@@ -2,23 +2,14 @@
 //!
 //! Revocations, writes to the global partition and entries from peers are never throttled.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use sojourn_model::command::{Command, KeyAction};
 use sojourn_model::session::Partition;
-use tokio::sync::Notify;
 
 use crate::engine::Engine;
 use crate::engine::shared::EngineShared;
-
-#[derive(Default)]
-pub(in crate::engine) struct WriteThrottle {
-    /// The monotonic clock time until which writes must wait, in microseconds, or 0 if writes are not
-    /// throttled.
-    throttled_until_us: AtomicU64,
-    unthrottle_notify: Notify,
-}
 
 impl Engine {
     /// Makes local writes wait until the monotonic clock reaches `until`. Each call replaces the previous

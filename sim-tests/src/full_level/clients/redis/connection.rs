@@ -12,9 +12,9 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::env::{SimNetwork, SimStream};
-use crate::full_level::certificates::CLUSTER_ID;
+use crate::full_level::certificates::{CLUSTER_ID, REDIS_PASSWORD};
 use crate::full_level::clients::{ClientContext, client_host_name};
-use crate::full_level::config::{REDIS_PASSWORD, REDIS_PORT};
+use crate::full_level::config::REDIS_PORT;
 use crate::full_level::node::SimNode;
 use crate::record::RedisReply;
 

@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
-use super::driver::ReplicationContext;
-use super::forward::ForwardError;
+use super::ReplicationContext;
+use crate::forward::ForwardError;
 
 /// Maximum number of requests or responses in one gRPC message.
 const ITEMS_PER_MESSAGE_MAX: usize = 256;

@@ -12,9 +12,9 @@ use tokio::sync::mpsc;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
-use super::driver::{Replication, ReplicationContext};
-use super::forward::ForwardError;
 use super::request_stream::{BatchingStream, StreamingRpc};
+use super::{Replication, ReplicationContext};
+use crate::forward::ForwardError;
 
 /// Handles the Redis key requests that other nodes forward to this node because it commits the writes for
 /// those keys.

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::{Recorder, RunEvent, RunOutcome};
+use super::Recorder;
+use crate::record::{RunEvent, RunOutcome};
 
 /// A cloneable handle to a run's recorder, for use by all simulated hosts.
 ///

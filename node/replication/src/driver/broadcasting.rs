@@ -1,0 +1,77 @@
+//! Sends queued pub/sub broadcasts to the other nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_model::session::ReplicaId;
+use sojourn_proto::replication::v1 as pb;
+use tokio::sync::{broadcast, mpsc};
+
+use super::{Replication, ReplicationContext};
+use crate::broadcast::{
+    Broadcast, BroadcastQueues, MESSAGES_PER_REQUEST_MAX, QueuedBroadcast, group_into_requests,
+};
+
+/// Timeout for one broadcast request to a peer. The next request waits until this one has finished, which
+/// keeps messages in order.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Replication {
+    /// Queues a broadcast for all connected peers, which receive broadcasts in order. Drops the broadcast if
+    /// the queue is full.
+    pub fn broadcast(&self, broadcast: Broadcast) {
+        let BroadcastQueues { outgoing, outgoing_byte_budget, .. } = &self.context.broadcast_queues;
+        if QueuedBroadcast::new(broadcast, outgoing_byte_budget)
+            .is_none_or(|queued| outgoing.try_send(queued).is_err())
+        {
+            sojourn_base::debug!("dropped a broadcast message because the queue is full");
+        }
+    }
+
+    /// Subscribes to the broadcasts that other nodes send.
+    #[must_use]
+    pub fn subscribe_to_broadcasts(&self) -> broadcast::Receiver<QueuedBroadcast> {
+        self.context.broadcast_queues.incoming.subscribe()
+    }
+}
+
+impl ReplicationContext {
+    /// Sends queued broadcasts to all connected peers until replication shuts down.
+    pub(super) async fn send_broadcasts(self: Arc<Self>, mut queue: mpsc::Receiver<QueuedBroadcast>) {
+        let mut batch = Vec::new();
+        while self
+            .shutdown_token
+            .run_until_cancelled(queue.recv_many(&mut batch, MESSAGES_PER_REQUEST_MAX))
+            .await
+            .is_some()
+        {
+            for mut request in group_into_requests(batch.iter().map(|queued| queued.broadcast.clone())) {
+                request.caller = Some(self.caller_identity());
+                let sends = self
+                    .linked_peers()
+                    .into_iter()
+                    .map(|peer| self.send_broadcast_request(peer, request.clone()));
+                futures::future::join_all(sends).await;
+            }
+            batch.clear();
+        }
+    }
+
+    async fn send_broadcast_request(&self, peer: ReplicaId, request: pb::BroadcastRequest) {
+        let Some(node) = self.find_member(peer) else { return };
+        let mut client = self.replication_client(&node);
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, client.broadcast(request)).await;
+        if !matches!(response, Ok(Ok(_))) {
+            // Nodes of older releases do not implement this RPC, so a failure is only logged at debug level.
+            sojourn_base::debug!(%peer, "cannot deliver a broadcast message to a peer");
+        }
+    }
+}
+
+impl Replication {
+    #[deprecated(note = "renamed to `subscribe_to_broadcasts`")]
+    #[doc(hidden)]
+    pub fn broadcasts(&self) -> broadcast::Receiver<QueuedBroadcast> {
+        self.subscribe_to_broadcasts()
+    }
+}

@@ -1,0 +1,67 @@
+//! Waits for other replicas to confirm a write.
+
+use std::time::Duration;
+
+use sojourn_model::session::{Dot, Partition, ReplicaId};
+
+use super::Replication;
+use crate::Consistency;
+use crate::acks::AckShortfall;
+use crate::reachability::{UNRESPONSIVE_PEER_WAIT_MAX, wait_for_confirmations};
+
+impl Replication {
+    /// Waits until enough replicas have synced a write of this node to satisfy the consistency `level`. This
+    /// node counts as one of the replicas. The write must have its `ack` flag set.
+    ///
+    /// # Errors
+    /// Returns `AckShortfall` if too few replicas confirm within `timeout`, or if too few have an open link
+    /// to this node. The write continues to replicate.
+    pub async fn wait_for_confirmations(
+        &self,
+        partition: Partition,
+        dot: Dot,
+        level: Consistency,
+        timeout: Duration,
+    ) -> Result<(), AckShortfall> {
+        let shared = &self.context;
+        let write = (partition, dot);
+        wait_for_confirmations(
+            &shared.confirmation_tracker,
+            &shared.membership,
+            write,
+            level,
+            timeout,
+            || shared.linked_peers(),
+        )
+        .await
+    }
+
+    /// Returns how long a forwarded request may go without a response before `replica` is suspected to be
+    /// down.
+    #[must_use]
+    pub fn suspicion_timeout(&self, replica: ReplicaId) -> Duration {
+        self.context.state.lock().core.round_trip_time(replica) + UNRESPONSIVE_PEER_WAIT_MAX
+    }
+}
+
+impl Replication {
+    #[deprecated(note = "renamed to `suspicion_timeout`")]
+    #[doc(hidden)]
+    pub fn patience(&self, replica: ReplicaId) -> Duration {
+        self.suspicion_timeout(replica)
+    }
+}
+
+impl Replication {
+    #[deprecated(note = "renamed to `wait_for_confirmations`")]
+    #[doc(hidden)]
+    pub async fn wait_acks(
+        &self,
+        partition: Partition,
+        dot: Dot,
+        level: Consistency,
+        timeout: Duration,
+    ) -> Result<(), AckShortfall> {
+        self.wait_for_confirmations(partition, dot, level, timeout).await
+    }
+}

@@ -1,0 +1,113 @@
+//! Sends record fetch requests to other replicas.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::{FuturesUnordered, StreamExt};
+use sojourn_model::session::{Key, ReplicaId};
+use sojourn_proto::replication::v1 as pb;
+
+use super::{Replication, ReplicationContext};
+use crate::Consistency;
+use crate::fetch::{
+    FetchError, FetchScope, PeerRecord, ReadShortfall, decode_fetch_response, read_from_quorum,
+    replicas_nearest_first,
+};
+use crate::reachability::timeout_if_unlinked;
+
+impl Replication {
+    /// Fetches a record from enough replicas to satisfy the consistency `level`, counting this node as one of
+    /// them.
+    ///
+    /// During rebalancing, a quorum needs a majority of both the old and the new replicas. The reason is that
+    /// another node may already consider rebalancing complete, and acknowledge writes with the new replicas
+    /// only.
+    ///
+    /// The caller merges the responses with its local state, and passes the result to the engine if they
+    /// differ (read repair).
+    ///
+    /// # Errors
+    /// Too few replicas responded within `timeout`.
+    pub async fn fetch_from_quorum(
+        &self,
+        key: Key,
+        level: Consistency,
+        timeout: Duration,
+    ) -> Result<Vec<PeerRecord>, ReadShortfall> {
+        let shared = &self.context;
+        let me = self.context.local_origin.replica;
+        let partition = shared.partition_for_key(key);
+        let fetch_from = |replica| shared.fetch_single_record(replica, key);
+        read_from_quorum(shared.membership.clone(), me, partition, level, timeout, fetch_from).await
+    }
+
+    /// Fetches a record from every other replica of its partition, in all regions. The result is `None` for
+    /// each replica that fails or does not respond in time.
+    pub async fn fetch_from_all_replicas(&self, key: Key) -> Vec<(ReplicaId, Option<PeerRecord>)> {
+        let shared = &self.context;
+        let me = self.context.local_origin.replica;
+        let replicas = replicas_nearest_first(&shared.membership.borrow(), me, shared.partition_for_key(key));
+        let fetch_one = |replica| async move {
+            let response = shared.fetch_from_replica(replica, &[key], FetchScope::State).await.ok();
+            (replica, response.and_then(|(_, mut fetched)| fetched.pop()))
+        };
+        let requests = replicas.into_iter().filter(|replica| *replica != me).map(fetch_one);
+        requests.collect::<FuturesUnordered<_>>().collect().await
+    }
+}
+
+impl ReplicationContext {
+    /// Fetches records from one replica. Returns the version of the newest layout (assignment of partitions
+    /// to nodes) that the replica knows, and one result per key, in order.
+    pub(crate) async fn fetch_from_replica(
+        &self,
+        from: ReplicaId,
+        keys: &[Key],
+        scope: FetchScope,
+    ) -> Result<(u64, Vec<PeerRecord>), FetchError> {
+        let node = self.find_member(from).ok_or(FetchError::Unknown(from))?;
+        let request = pb::FetchRequest {
+            caller: Some(self.caller_identity()),
+            keys: keys.iter().map(|key| Bytes::copy_from_slice(&key.0)).collect(),
+            heads: scope == FetchScope::Head,
+        };
+        let timeout_ms = self.config.fetch_timeout_ms;
+        let mut client = self.replication_client(&node);
+        let response = tokio::time::timeout(Duration::from_millis(timeout_ms), client.fetch(request));
+        let response = response.await.map_err(|_| FetchError::Slow(timeout_ms))??.into_inner();
+        decode_fetch_response(from, keys, response, |key| self.partition_for_key(key))
+    }
+}
+
+impl Replication {
+    #[deprecated(note = "renamed to `fetch_from_quorum`")]
+    #[doc(hidden)]
+    pub async fn fetch(
+        &self,
+        key: Key,
+        level: Consistency,
+        timeout: Duration,
+    ) -> Result<Vec<PeerRecord>, ReadShortfall> {
+        self.fetch_from_quorum(key, level, timeout).await
+    }
+
+    #[deprecated(note = "renamed to `fetch_from_all_replicas`")]
+    #[doc(hidden)]
+    pub async fn fetch_each(&self, key: Key) -> Vec<(ReplicaId, Option<PeerRecord>)> {
+        self.fetch_from_all_replicas(key).await
+    }
+}
+
+impl ReplicationContext {
+    /// Fetches one record from `replica`. Returns the version of the newest layout (assignment of partitions
+    /// to nodes) that the replica knows, and the record. Returns `None` if the fetch fails.
+    pub(super) async fn fetch_single_record(
+        &self,
+        replica: ReplicaId,
+        key: Key,
+    ) -> Option<(u64, Vec<PeerRecord>)> {
+        let keys = [key];
+        let fetched = async { self.fetch_from_replica(replica, &keys, FetchScope::State).await.ok() };
+        timeout_if_unlinked(self.linked_peers().contains(&replica), fetched).await
+    }
+}

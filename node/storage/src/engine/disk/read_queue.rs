@@ -1,0 +1,37 @@
+//! Queues record reads for the blocking threads that perform them.
+
+use std::collections::VecDeque;
+
+use sojourn_model::session::Key;
+use tokio::sync::oneshot;
+
+use crate::engine::partition::StoreReadOutcome;
+use crate::store::StoreError;
+
+/// The maximum number of threads that read records concurrently.
+const READER_THREADS_MAX: usize = 8;
+
+/// The number of queued reads per running reader thread above which another thread is started.
+const QUEUED_READS_PER_THREAD_MAX: usize = 8;
+
+/// The record reads that are waiting for a reader thread.
+#[derive(Default)]
+pub(in crate::engine) struct DiskReadQueue {
+    pub(super) pending_reads: VecDeque<(Key, oneshot::Sender<Result<StoreReadOutcome, StoreError>>)>,
+    pub(super) reader_thread_count: usize,
+}
+
+impl DiskReadQueue {
+    /// Queues a read. Returns true if the caller must start another reader thread.
+    pub(super) fn enqueue(
+        &mut self,
+        key: Key,
+        result_sender: oneshot::Sender<Result<StoreReadOutcome, StoreError>>,
+    ) -> bool {
+        self.pending_reads.push_back((key, result_sender));
+        let needs_thread = self.reader_thread_count < READER_THREADS_MAX
+            && self.pending_reads.len() > QUEUED_READS_PER_THREAD_MAX * self.reader_thread_count;
+        self.reader_thread_count += usize::from(needs_thread);
+        needs_thread
+    }
+}

@@ -1,0 +1,70 @@
+//! The engine's access to the wall clock, subject to the verdict that `clock` tracks.
+
+use tokio::sync::watch;
+
+use super::Engine;
+use super::clock::{ClockError, ClockVerdict};
+use super::shared::EngineShared;
+
+impl Engine {
+    /// Sets the result of the latest comparison between this node's clock and its peers' clocks.
+    pub fn set_clock_verdict(&self, verdict: ClockVerdict) {
+        self.shared.clock_guard.set_verdict(verdict);
+    }
+
+    /// Returns this node's wall clock minus the median of all nodes' clocks, in milliseconds.
+    ///
+    /// This method holds no lock after it returns. Borrowing the value from a subscription instead could
+    /// deadlock, because the task that updates it holds other locks that the caller may need next.
+    #[must_use]
+    pub fn clock_offset_ms(&self) -> i64 {
+        self.shared.clock_guard.verdict_sender.borrow().offset_ms
+    }
+
+    /// Subscribes to the results of comparing this node's clock with its peers' clocks.
+    #[must_use]
+    pub fn clock_verdicts(&self) -> watch::Receiver<ClockVerdict> {
+        self.shared.clock_guard.verdict_sender.subscribe()
+    }
+
+    /// Returns the latest wall clock time that was recorded on disk before this startup, in milliseconds
+    /// since the Unix epoch, or 0 if there is none.
+    #[must_use]
+    pub fn previous_run_wall_ms(&self) -> u64 {
+        self.shared.previous_run_wall_ms
+    }
+
+    /// Returns the current wall clock time for expiry checks, in milliseconds since the Unix epoch.
+    ///
+    /// # Errors
+    /// Returns [`ClockError`] if the clock cannot be trusted.
+    pub fn trusted_wall_ms(&self) -> Result<u64, ClockError> {
+        self.shared.trusted_wall_ms()
+    }
+}
+
+impl EngineShared {
+    pub(super) fn trusted_wall_ms(&self) -> Result<u64, ClockError> {
+        self.clock_guard.trusted_wall_ms(self.env.clock.now())
+    }
+
+    /// Returns the wall clock time in milliseconds, or `None` if the clock is not verified well enough to
+    /// delete records.
+    pub(super) fn wall_ms_for_deletion(&self) -> Option<u64> {
+        self.clock_guard.wall_ms_for_deletion(self.env.clock.now())
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `set_clock_verdict`")]
+    #[doc(hidden)]
+    pub fn set_clock(&self, verdict: ClockVerdict) {
+        self.set_clock_verdict(verdict)
+    }
+
+    #[deprecated(note = "renamed to `previous_run_wall_ms`")]
+    #[doc(hidden)]
+    pub fn earlier_wall_ms(&self) -> u64 {
+        self.previous_run_wall_ms()
+    }
+}

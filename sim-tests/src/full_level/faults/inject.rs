@@ -1,0 +1,54 @@
+//! Dispatches a planned fault to its implementation.
+
+use super::active_fault::MaybeActiveFault;
+use super::{address_change, disk, drain, fencing, membership, network, power, restore};
+use crate::full_level::world::World;
+use crate::plan::Fault;
+use crate::run_error::RunError;
+
+/// Injects a planned fault by dispatching to the module for its kind.
+pub(super) fn inject_fault(
+    world: &mut World,
+    fault_index: usize,
+    fault: &Fault,
+) -> Result<MaybeActiveFault, RunError> {
+    Ok(match fault {
+        Fault::RegionCut { .. }
+        | Fault::Partition { .. }
+        | Fault::OneWay { .. }
+        | Fault::Bridge { .. }
+        | Fault::Clog { .. }
+        | Fault::Loss { .. }
+        | Fault::Delay { .. }
+        | Fault::Reset { .. }
+        | Fault::Overload { .. } => network::inject_network_fault(world, fault_index, fault),
+        Fault::PowerLoss { .. }
+        | Fault::RegionPowerLoss { .. }
+        | Fault::ZoneLoss { .. }
+        | Fault::Pause { .. }
+        | Fault::LongOutage { .. }
+        | Fault::ClockDrift { .. }
+        | Fault::ClockStep { .. }
+        | Fault::BootClockBack { .. }
+        | Fault::RollingRestart => power::inject_power_process_or_clock_fault(world, fault_index, fault),
+        Fault::FailedSync { .. }
+        | Fault::DiskFull { .. }
+        | Fault::DiskError { .. }
+        | Fault::SlowDisk { .. }
+        | Fault::BitFlip { .. }
+        | Fault::OldSnapshot { .. }
+        | Fault::BackupRestored { .. } => disk::inject_disk_fault(world, fault_index, fault),
+        Fault::RegionLost { .. }
+        | Fault::AddNode { .. }
+        | Fault::RemoveNode { .. }
+        | Fault::ReplaceNode { .. } => membership::inject_membership_fault(world, fault_index, fault)?,
+        Fault::DrainNode { .. } | Fault::RetireNode { .. } => drain::inject_drain_fault(world, fault),
+        Fault::RemovedNodeReturns { .. }
+        | Fault::WipedNode { .. }
+        | Fault::ClonedDisk { .. }
+        | Fault::WrongKey { .. } => fencing::inject_fencing_fault(world, fault_index, fault)?,
+        Fault::Restore { region } => restore::inject_backup_and_restore(world, usize::from(*region)),
+        Fault::NodesMoved { nodes } => address_change::inject_address_change(world, nodes),
+        Fault::Duplicate { .. } | Fault::Reorder { .. } | Fault::Poison { .. } => None,
+    })
+}

@@ -1,0 +1,20 @@
+//! The data from which the timeline is drawn.
+
+use super::faults::FaultHistory;
+use super::node_regions::NodeRegions;
+use super::requests::SentRequest;
+use super::violation_subjects::ViolationSubjects;
+use crate::plan::Plan;
+use crate::prose::ClusterNames;
+use crate::record::RunOutcome;
+
+/// The data from which the timeline is drawn.
+pub(super) struct TimelineInput<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) outcome: &'a RunOutcome,
+    pub(super) cluster_names: &'a ClusterNames,
+    pub(super) node_regions: &'a NodeRegions,
+    pub(super) violation_subjects: &'a ViolationSubjects,
+    pub(super) fault_histories: &'a [FaultHistory<'a>],
+    pub(super) requests: &'a [SentRequest<'a>],
+}
