@@ -79,19 +79,19 @@ fn symbol_for_event(event: &RunEvent, lane_node: NodeId) -> Option<&'static str>
 /// How large a node's clock offset is, relative to the maximum that the cluster permits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ClockOffsetSeverity {
-    WithinHalfOfLimit,
+    Small,
     /// The clock offset is within the permitted maximum, but more than half of it.
-    OverHalfOfLimit,
+    Large,
     /// The clock offset exceeds the permitted maximum.
-    OverLimit,
+    Forbidden,
 }
 
 fn classify_clock_offset(plan: &Plan, offset_ms: i64) -> ClockOffsetSeverity {
     let permitted_ms = plan.shape.clock_offset_ms_max;
     match offset_ms.unsigned_abs() {
-        magnitude_ms if magnitude_ms > permitted_ms => ClockOffsetSeverity::OverLimit,
-        magnitude_ms if magnitude_ms > permitted_ms / 2 => ClockOffsetSeverity::OverHalfOfLimit,
-        _ => ClockOffsetSeverity::WithinHalfOfLimit,
+        magnitude_ms if magnitude_ms > permitted_ms => ClockOffsetSeverity::Forbidden,
+        magnitude_ms if magnitude_ms > permitted_ms / 2 => ClockOffsetSeverity::Large,
+        _ => ClockOffsetSeverity::Small,
     }
 }
 
@@ -139,9 +139,9 @@ fn draw_clock_offset_period(
 ) {
     let Some((from_us, severity, worst_ms)) = period else { return };
     let css_class = match severity {
-        ClockOffsetSeverity::WithinHalfOfLimit => return,
-        ClockOffsetSeverity::OverHalfOfLimit => "clock-large",
-        ClockOffsetSeverity::OverLimit => "clock-forbidden",
+        ClockOffsetSeverity::Small => return,
+        ClockOffsetSeverity::Large => "clock-large",
+        ClockOffsetSeverity::Forbidden => "clock-forbidden",
     };
     let offset_text = format_offset_ms(worst_ms);
     let title = format!(

@@ -51,7 +51,7 @@ enum DrainStep {
     AwaitingDrainCommit(u64),
     /// Waiting for the node to hand over its partitions. The value is the time at which the wait began, in
     /// microseconds.
-    AwaitingHandover(u64),
+    HandingOver(u64),
     /// Waiting for the membership change that reactivates the node, and for the node to be ready. The value
     /// is the change's sequence number.
     AwaitingReactivation(u64),
@@ -83,9 +83,9 @@ impl ActiveFault for DrainFault {
         let changes_completed = world.shared_state.progress.lock().completed_membership_change_count;
         match self.step {
             DrainStep::AwaitingDrainCommit(change) if changes_completed >= change => {
-                self.step = DrainStep::AwaitingHandover(now_us)
+                self.step = DrainStep::HandingOver(now_us)
             }
-            DrainStep::AwaitingHandover(since_us) => {
+            DrainStep::HandingOver(since_us) => {
                 if !self.is_handover_complete && self.has_reported_handover(world, since_us) {
                     self.is_handover_complete = true;
                     world.recorder.record(RunEvent::HandoverCompleted { node: self.node.id });

@@ -75,7 +75,7 @@ enum RemovalStep {
     AwaitingDrainCommit(u64),
     /// Giving the node time to hand over its partitions. The value is the end of that period, in
     /// microseconds.
-    AwaitingHandover(u64),
+    HandingOver(u64),
     /// Waiting for the membership change that removes the node. The value is the change's sequence number.
     AwaitingRemovalCommit(u64),
     /// Waiting for the removed node to exit. The value is the deadline, in microseconds.
@@ -99,9 +99,9 @@ impl NodeRemoval {
         let changes_completed = world.shared_state.progress.lock().completed_membership_change_count;
         match self.step {
             RemovalStep::AwaitingDrainCommit(change) if changes_completed >= change => {
-                self.step = RemovalStep::AwaitingHandover(now_us + DRAIN_DURATION_US)
+                self.step = RemovalStep::HandingOver(now_us + DRAIN_DURATION_US)
             }
-            RemovalStep::AwaitingHandover(until_us) if now_us >= until_us => {
+            RemovalStep::HandingOver(until_us) if now_us >= until_us => {
                 let change = Change::SetState { replica: self.replica, state: MemberState::Removed };
                 self.step =
                     RemovalStep::AwaitingRemovalCommit(world.shared_state.request_membership_change(change));
