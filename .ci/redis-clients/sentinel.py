@@ -27,10 +27,10 @@ TIMEOUT_SECONDS = 30
 
 def install_clients(directory: Path) -> dict[str, list[str]]:
     """Installs the libraries, and returns the command of each client."""
-    npm = ["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", str(directory), "ioredis@5"]
-    subprocess.run(npm, check=True)
+    npm = ["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", str(directory)]
+    subprocess.run([*npm, "ioredis@5.11.1"], check=True)
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--root-user-action=ignore"]
-    subprocess.run([*pip, "--target", str(directory / "python"), "redis"], check=True)
+    subprocess.run([*pip, "--target", str(directory / "python"), "redis==8.2.1"], check=True)
     return {
         "ioredis": ["node", str(HERE / "sentinel_client.cjs")],
         "redis-py": [sys.executable, str(HERE / "sentinel_client.py")],
