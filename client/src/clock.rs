@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::runtime;
 
-/// The placeholder in `cluster_time_at_start_ms` until the first response reports the cluster's time.
+/// The value of `cluster_time_at_start_ms` while no node has reported the cluster's time yet.
 const CLUSTER_TIME_UNKNOWN: u64 = 0;
 
 /// The cluster's wall clock, as last reported by a node and advanced with the local monotonic clock.
@@ -25,12 +25,12 @@ impl ClusterClock {
         Self { started_at: runtime::now(), cluster_time_at_start_ms: AtomicU64::new(CLUSTER_TIME_UNKNOWN) }
     }
 
-    /// Sets the clock to the time that a node reported in a response. Ignores 0, which nodes of earlier
-    /// releases report.
+    /// Sets the clock to the time that a node reported in a response. Does nothing if `node_time_ms` is 0,
+    /// which means that an older node reported no time.
     ///
-    /// The clock assumes that the node read its time at `sent_at`, when the request was sent. The estimate is
-    /// therefore ahead by up to the request's latency and never behind, so sessions are touched early rather
-    /// than late.
+    /// The reported time is treated as the time at `sent_at`, when the request was sent. The clock therefore
+    /// runs ahead by up to the request's latency, and never behind. As a result, the client extends idle
+    /// timeouts too early rather than too late.
     pub(crate) fn sync_to_node_time(&self, node_time_ms: u64, sent_at: Instant) {
         if node_time_ms > 0 {
             let started_at_ms = node_time_ms.saturating_sub(self.ms_since_start(sent_at));

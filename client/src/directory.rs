@@ -46,9 +46,10 @@ impl Client {
         EndSessionCall::new(self, namespace, principal, session_ref, reason)
     }
 
-    /// Revokes all of a principal's sessions in every region (a global logout). The logout is a single write
-    /// that also covers concurrent logins and sessions that have not yet replicated to the node. If the
-    /// client retries at another node, the logout may also revoke sessions created since the first attempt.
+    /// Revokes all sessions of a principal (a user or machine) in every region: a global logout. It is a
+    /// single write, which also revokes concurrent logins and sessions that have not yet replicated to the
+    /// node. If the client retries at another node, the logout may also revoke sessions created since the
+    /// first attempt.
     ///
     /// Fails if the session passed to [`EndAllSessionsCall::keep`] is not a live session of this principal.
     /// Returns [`Error::Partial`] if the logout was applied but too few replicas confirmed it.

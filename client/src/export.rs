@@ -54,9 +54,9 @@ impl Client {
         }
     }
 
-    /// Imports one chunk of an export, and returns the number of records with each outcome. Records are
-    /// merged like any other write, so importing is idempotent, newer writes are preserved, and revoked
-    /// sessions stay revoked.
+    /// Imports one chunk of an export, and returns how many records were merged, unchanged, skipped or
+    /// rejected. Records are merged like any other write, so importing is idempotent, newer writes are
+    /// preserved, and revoked sessions stay revoked.
     ///
     /// # Errors
     /// Returns [`Error::Server`] with the reason `FOREIGN_CLUSTER_KEY` if the export comes from a cluster
@@ -162,8 +162,8 @@ impl Client {
 }
 
 impl Export {
-    /// Makes the export include the tombstones of ended sessions, so that importing an older export cannot
-    /// resurrect those sessions.
+    /// Makes the export include the tombstones of ended sessions. Once they are imported, a later import of
+    /// an older export cannot bring those sessions back.
     #[must_use]
     pub fn with_tombstones(self) -> Self {
         Self { includes_tombstones: true, ..self }

@@ -81,7 +81,8 @@ pub use watch::{
     WatchEvent, WatchKind,
 };
 
-/// Protobuf messages of the feed and explain services, such as the response of [`Client::explain`].
+/// Protobuf messages of the change feed service, and of the service that explains a session's write history
+/// ([`Client::explain`]).
 pub use sojourn_proto::feed::v1 as feed_types;
 
 /// Protobuf messages of the cluster service, used by [`Client::status`] and related methods.
@@ -89,7 +90,8 @@ pub use sojourn_proto::cluster::v1 as cluster_types;
 /// Protobuf messages of the export service, used by [`Client::export`] and [`Client::import`].
 pub use sojourn_proto::export::v1 as export_types;
 
-/// Protobuf messages of the directory service, used by [`Client::list_sessions`] and related methods.
+/// Protobuf messages of the directory service, which manages users' session lists and namespace policies.
+/// [`Client::list_sessions`] and related methods use them.
 pub use sojourn_proto::directory::v1 as directory_types;
 
 /// Compiles the Rust examples in the user guides as doctests.

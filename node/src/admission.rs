@@ -9,8 +9,8 @@ use sojourn_base::transport::{AdmissionPolicy, BufferAccount, ClientBufferBudget
 use sojourn_membership::MembershipWatch;
 use sojourn_service::access::AccessControl;
 
-/// How many bytes a gRPC connection may buffer before they count against the buffer limit that all clients
-/// share. It is large enough for the streams that the client library normally opens.
+/// How many bytes each gRPC connection may buffer on its own. Anything beyond this counts against a buffer
+/// limit that all clients share. It is enough for the streams that the client library normally opens.
 const UNMETERED_BUFFER_BYTES_PER_CONNECTION: usize = 1 << 20;
 
 /// Decides who may use the gRPC port. Other nodes are checked against the cluster membership, and clients

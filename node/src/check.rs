@@ -13,7 +13,8 @@ use sojourn_service::access::Grants;
 
 use crate::run_error::RunError;
 
-/// How long to wait for a response from a seed, which is a node that this node contacts to join the cluster.
+/// How long to wait for a response from a seed node, which is an existing node that is contacted to join the
+/// cluster.
 const SEED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks for problems that would prevent the node from running. Passes warnings and progress messages to

@@ -6,8 +6,9 @@ use sojourn_storage::engine::{Engine, RollbackAction};
 
 use crate::run_error::RunError;
 
-/// Waits for the engine to detect that this node was started from an old disk snapshot, and takes the
-/// required action. Returns only if the node must stop or restart.
+/// Waits for the storage engine to detect that this node was started from an old disk snapshot. Then records
+/// that on disk, and keeps the node out of Raft elections until it has caught up. Returns only if the node
+/// must stop or restart.
 pub(crate) async fn watch_for_disk_rollback(engine: &Engine, members: &MembershipHandle) -> RunError {
     let mut rollbacks = engine.subscribe_disk_rollbacks();
     loop {

@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Spawns the task that keeps `readiness` up to date.
 ///
-/// A node is ready while the membership lets it serve requests, its clock is usable, and it has the same
-/// cluster key as its peers. After startup, it also waits until it has reconnected to most nodes in its
+/// A node is ready while its membership state allows it to serve requests, its clock is usable, and it has
+/// the same cluster key as its peers. After startup, the node also waits to reconnect to most nodes in its
 /// region, if they are reachable. Losing those connections later does not affect readiness.
 pub(crate) fn spawn_readiness_task(
     local_id: ReplicaId,
@@ -48,9 +48,8 @@ pub(crate) fn spawn_readiness_task(
     env.spawn.spawn("run.readiness", Box::pin(task));
 }
 
-/// Spawns the task that tells replication whether this node can serve requests, which is true while it is
-/// ready and its disk is writable. Only such a node may own a partition, which means committing that
-/// partition's Redis writes.
+/// Spawns the task that keeps the replication layer informed of whether this node is ready and has a writable
+/// disk. Replication needs this because only such a node may be chosen to commit a partition's Redis writes.
 pub(crate) fn spawn_serving_state_reporter(
     readiness: &Readiness,
     engine: Arc<Engine>,

@@ -25,8 +25,9 @@ pub(crate) struct WatchedFileHashes {
 }
 
 impl WatchedFileHashes {
-    /// Hashes the TLS files and the grants file in `config`. Call this before loading the files. If a file
-    /// changes between the two steps, the next poll then sees a different hash and reloads it.
+    /// Hashes the TLS files and the grants file that `config` names. Call this before loading the files, so
+    /// that a change between hashing and loading is not missed: the next poll sees a different hash and
+    /// reloads the file.
     pub(crate) fn from_config(config: &Config) -> Self {
         let TlsFiles { cert_file, key_file, ca_file, crl_file } = &config.tls;
         Self {

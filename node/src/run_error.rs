@@ -62,15 +62,15 @@ pub enum RunError {
     /// The problems that `sojournd --check` found.
     #[error("{}", .0.join("\n"))]
     Check(Vec<String>),
-    /// Either `sojournd --health` did not find a ready node, or the node cannot listen on its HTTP operations
-    /// port (`api.health_listen`).
+    /// An error on the HTTP operations port (`api.health_listen`): either the node cannot listen on it, or
+    /// `sojournd --health` did not get a ready response from it.
     #[error("{0}")]
     Health(String),
     /// Logging cannot be set up, for example because the log filter is invalid.
     #[error("{0}")]
     Logs(String),
-    /// The node was started from an old disk snapshot, and must restart to recover. It has already recorded
-    /// on disk what the next startup needs.
+    /// The node detected that it was started from an old disk snapshot, and must restart to recover. It has
+    /// saved a flag on disk that tells the next startup about the rollback.
     #[error("this node started from an old snapshot of its disk and must be restarted")]
     RestartAfterDiskRollback,
     /// The process needed to restart itself, but could not. It must be started again by a supervisor or an

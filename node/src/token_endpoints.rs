@@ -141,8 +141,8 @@ fn endpoint_error_response(endpoint_error: &TokenEndpointError) -> Response {
     }
 }
 
-/// Parses a Basic `Authorization` header, and returns the credentials twice: once form-decoded, and once as
-/// sent.
+/// Parses a Basic `Authorization` header, and returns two versions of its credentials to try: form-decoded,
+/// and exactly as sent.
 ///
 /// Both are needed because OAuth libraries form-encode the name and password (RFC 6749, section 2.3.1), but
 /// curl and Prometheus do not.

@@ -34,8 +34,8 @@ impl RunFailure {
     }
 }
 
-/// Converts the error of an unfinished run, such as a panic. The message keeps its node numbers: they are not
-/// the plan's node IDs, so they cannot be replaced with node names.
+/// Converts the error of an unfinished run, such as a panic, into a run failure. Node numbers in the message
+/// are not replaced with node names, because they differ from the node IDs in the simulation plan.
 impl From<&RunError> for RunFailure {
     fn from(error: &RunError) -> Self {
         Self { invariant_id: "panic".to_owned(), description: to_single_line(&error.to_string()) }

@@ -52,9 +52,9 @@ pub fn search_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seeds_max: 
     })
 }
 
-/// Returns the simulation plan with which `seed` tries to expose `bug`. Uses `scenario` if it is given.
-/// Otherwise, uses a default scenario for bugs that random plans rarely expose, and a random plan for all
-/// other bugs.
+/// Generates a simulation plan from `seed` that may expose the injected `bug`. The plan follows `scenario` if
+/// one is given. Otherwise, the plan is random, unless random plans rarely expose this bug: then it follows a
+/// scenario chosen for the bug.
 fn plan_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seed: u64) -> Plan {
     let level = level_for_bug(bug);
     let default_scenario = match bug {

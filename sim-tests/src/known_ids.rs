@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use crate::plan::IdChoice;
 use crate::record::IdVersion;
 
-/// The current and former IDs of one session, as far as the simulated clients have received them.
+/// The current and former IDs of one session that the simulated clients have received in responses. A session
+/// gets a new ID at each ID rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KnownSessionIds {
     /// The session's IDs in the order in which clients received them, oldest first.
@@ -80,8 +81,16 @@ mod tests {
         assert_eq!(newest_and_previous(&ids), (IdVersion::FromRotation(3), IdVersion::FromRotation(5)));
         ids.record_rejected(IdVersion::FromRotation(3));
         ids.record_rejected(IdVersion::Original);
-        assert_eq!(ids.select_id(IdChoice::Newest), IdVersion::FromRotation(5), "none is left");
+        assert_eq!(
+            ids.select_id(IdChoice::Newest),
+            IdVersion::FromRotation(5),
+            "the newest ID must be used if all were rejected"
+        );
         ids.record_issued(IdVersion::Original);
-        assert_eq!(ids.select_id(IdChoice::Newest), IdVersion::Original, "it was created anew");
+        assert_eq!(
+            ids.select_id(IdChoice::Newest),
+            IdVersion::Original,
+            "a recreated session must use its original ID"
+        );
     }
 }

@@ -74,11 +74,12 @@ fn node_count_including_added(plan: &Plan) -> u32 {
     u32::from(plan.shape.initial_node_count()) + added.sum::<u32>()
 }
 
-/// Returns a copy of `fault` with its node and region numbers mapped through the given functions.
+/// Returns a copy of `fault` in which each node ID is replaced using `node`, and each region index using
+/// `region`.
 ///
-/// Returns `None` if a node or region has no mapping. A list of nodes, such as one side of a network
-/// partition, is an exception: its unmapped nodes are dropped, and the result is `None` only if the list
-/// becomes empty.
+/// Returns `None` if either function returns `None` for a target. In a list of nodes, such as one side of a
+/// network partition, those nodes are dropped instead, and the result is `None` only if the list becomes
+/// empty.
 pub(crate) fn renumber_fault_targets(
     fault: &Fault,
     node: impl Fn(NodeId) -> Option<NodeId>,
@@ -101,7 +102,8 @@ pub(crate) fn renumber_fault_targets(
     Some(fault)
 }
 
-/// The individual nodes, the regions and the optional node list that a fault refers to.
+/// Mutable references to everything that a fault targets: its single nodes, its region indexes, and its list
+/// of nodes if it has one, such as one side of a network partition.
 type FaultTargets<'a> = (Vec<&'a mut NodeId>, Vec<&'a mut u16>, Option<&'a mut Vec<NodeId>>);
 
 fn fault_targets_mut(fault: &mut Fault) -> FaultTargets<'_> {

@@ -27,7 +27,7 @@ fn assert_deterministic(level: &str) {
     assert_eq!(
         hashes.iter().collect::<BTreeSet<_>>().len(),
         SEEDS.len(),
-        "different seeds, different traces"
+        "different seeds must produce different traces"
     );
 }
 

@@ -13,10 +13,10 @@ pub(super) enum CoreSelection {
     AllButFirst,
 }
 
-/// Runs `work` so that the child processes it starts are pinned to `cores`.
+/// Runs `work`, and pins the child processes that it starts to `cores`.
 ///
-/// This sets the CPU affinity of the current thread, which child processes inherit. That is sufficient
-/// because the benchmark is the future that `main` blocks on, so `work` never moves to another thread.
+/// This sets the CPU affinity of the current thread, which child processes inherit. `work` never moves to
+/// another thread, because the benchmark runs directly on the main thread instead of in a spawned task.
 #[cfg(target_os = "linux")]
 pub(super) async fn run_pinned_to_cores<T>(
     cores: CoreSelection,

@@ -36,7 +36,8 @@ pub struct BenchArgs {
     /// Comma-separated benchmarks to run [default: all except life, recovery and scale].
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
     pub(crate) only: Vec<BenchmarkKind>,
-    /// Comma-separated region names [default: eu, or eu,us for bytes, touches and convergence].
+    /// Comma-separated region names [default: eu, or eu,us for the bytes, touches and convergence
+    /// benchmarks].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) regions: Option<Vec<String>>,
     /// Number of nodes per region.
@@ -48,7 +49,7 @@ pub struct BenchArgs {
     /// Number of concurrent callers, each with one request in flight.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) callers: u32,
-    /// Run `mix` as an open loop at this many requests per second [default: closed loop].
+    /// Send the `mix` benchmark's requests at this fixed rate per second (open loop) [default: closed loop].
     #[arg(long, value_name = "PER_SECOND", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub(crate) rate: Option<u32>,
     /// Measurement time for each workload, in seconds.
@@ -57,13 +58,13 @@ pub struct BenchArgs {
     /// Warm-up time before each workload is measured.
     #[arg(long, default_value = "1s", value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) warmup: Duration,
-    /// Relative share of reads in `mix`.
+    /// Relative share of reads in the `mix` benchmark.
     #[arg(long, default_value_t = 80)]
     pub(crate) reads: u32,
-    /// Relative share of writes in `mix`.
+    /// Relative share of writes in the `mix` benchmark.
     #[arg(long, default_value_t = 15)]
     pub(crate) writes: u32,
-    /// Relative share of touches in `mix`.
+    /// Relative share of touches (idle timeout extensions) in the `mix` benchmark.
     #[arg(long, default_value_t = 5)]
     pub(crate) touches: u32,
     /// Zipf exponent for choosing sessions, from 0 (uniform) to 4.
@@ -78,33 +79,33 @@ pub struct BenchArgs {
     /// Size of each attribute value, in bytes.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) value_bytes: u32,
-    /// Durability of the writes in `mix`.
+    /// Durability of the writes in the `mix` benchmark.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) durability: DurabilityLevel,
-    /// In `mix`, send one unary gRPC request per operation instead of using the client library.
+    /// In the `mix` benchmark, send one unary gRPC request per operation instead of using the client library.
     #[arg(long)]
     pub(crate) unary: bool,
-    /// Number of writes whose replication lag `convergence` measures.
+    /// Number of writes for which the `convergence` benchmark measures replication lag.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) convergence_samples: u32,
-    /// Number of times that `recovery` restarts a node.
+    /// Number of times that the `recovery` benchmark restarts a node.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(2..=100_000))]
     pub(crate) restarts: u32,
     /// Compare the results with an earlier run, saved with `sojourn --output json bench > FILE`.
     #[arg(long, value_name = "FILE")]
     pub(crate) against: Option<PathBuf>,
-    /// Skip the echo server baseline.
+    /// Skip the comparison with a minimal gRPC echo server.
     #[arg(long)]
     pub(crate) no_echo: bool,
-    /// Session lifetime in `life`, in seconds.
+    /// Session lifetime in the `life` benchmark, in seconds.
     #[arg(long, default_value_t = 300, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(60..=86_400))]
     pub(crate) expire_after_s: u64,
-    /// Write an SVG chart of memory and disk usage during `life` to this file.
+    /// Write an SVG chart of the `life` benchmark's memory and disk usage to this file.
     #[arg(long, value_name = "FILE")]
     pub(crate) picture: Option<PathBuf>,
 }
 
-/// What can be measured by itself.
+/// A benchmark that `--only` can select.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum BenchmarkKind {
     /// Memory and disk usage per session.
@@ -115,19 +116,20 @@ pub enum BenchmarkKind {
     Unary,
     /// Reads through the client library.
     Reads,
-    /// Reads with and without metrics scraping.
+    /// Cost of reads with and without concurrent scraping of Prometheus metrics.
     Scraped,
-    /// Buffered writes through the client library.
+    /// Writes that do not wait for fsync (buffered), sent through the client library.
     Writes,
-    /// Synced writes compared with buffered writes.
+    /// Writes that wait for fsync (synced) compared with writes that do not (buffered).
     Synced,
-    /// gRPC and Redis clients compared with Redis; requires `redis-server` and `redis-benchmark`.
+    /// A node's gRPC and Redis ports compared with a Redis server; requires `redis-server` and
+    /// `redis-benchmark`.
     Redis,
     /// A configurable mix of reads, writes and touches.
     Mix,
     /// Request cost for 50 KB sessions and for sessions with 80 attributes.
     Growth,
-    /// Creates and reads when the sessions do not fit in the cache.
+    /// Performance of creating and reading sessions when they do not all fit in the cache.
     BeyondMemory,
     /// Overhead of access control, rate limits, the audit log and disk encryption.
     Guards,
@@ -135,15 +137,17 @@ pub enum BenchmarkKind {
     Replicas,
     /// Memory growth while sessions are continually created and expire.
     Turnover,
-    /// Memory and disk usage as `--sessions` sessions are created, read, updated, reloaded and expire (slow).
+    /// Memory and disk usage over the life cycle of `--sessions` sessions: create, read, update, node restart
+    /// and expiry (slow).
     Life,
-    /// Catch-up, repair, restarts, logouts during a write burst, and repeated logins (slow).
+    /// Cost of replica catch-up, repair, node restarts, logouts during a write burst, and repeated logins
+    /// (slow).
     Recovery,
     /// Gossip traffic, CPU, sockets and memory of an idle node in clusters of 3 to 25 nodes.
     Scale,
     /// Cross-region traffic per changed attribute.
     Bytes,
-    /// Cross-region traffic per touch, with and without coalescing.
+    /// Cross-region traffic per touch (idle timeout extension), with and without coalescing of touches.
     Touches,
     /// Replication lag: the time until a write is visible in another region.
     Convergence,
@@ -183,7 +187,8 @@ impl BenchArgs {
         Ok(mix)
     }
 
-    /// Returns true if `--only` names any of `benchmarks`, or if `--only` was not given.
+    /// Returns true if the user selected at least one of `benchmarks` with `--only`, or did not pass
+    /// `--only`.
     pub fn selects_any(&self, benchmarks: &[BenchmarkKind]) -> bool {
         self.only.is_empty() || benchmarks.iter().any(|part| self.only.contains(part))
     }
@@ -196,7 +201,8 @@ fn parse_zipf_exponent(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Arguments of the bare echo server, which ends when its input is closed.
+/// Arguments of the echo server that benchmarks use as a baseline. The server exits when its standard input
+/// is closed.
 #[derive(Args, Clone, Debug)]
 pub struct EchoArgs {
     /// CA certificate (PEM).

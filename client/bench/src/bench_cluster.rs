@@ -129,7 +129,8 @@ impl BenchCluster {
         self.state.regions.get(1).map(String::as_str)
     }
 
-    /// Returns the first node of the first region, which receives the unary gRPC requests.
+    /// Returns the first node of the first region. Benchmarks that bypass the client library send their gRPC
+    /// requests to this node.
     pub(crate) fn first_node(&self) -> Result<&NodeEntry, CliError> {
         let mut nodes = self.state.nodes_in_region(self.first_region());
         nodes.next().ok_or_else(|| CliError::Other("the cluster has no nodes".into()))
@@ -182,8 +183,8 @@ impl BenchCluster {
         Ok(statuses)
     }
 
-    /// Returns true once the nodes have deleted all sessions. The cluster still stores one record for each of
-    /// the `user_count` users who logged in, so those records are not counted.
+    /// Returns true once the nodes have deleted all sessions. Each logged-in user leaves behind one record
+    /// that is not a session, so the check allows `user_count` such records to remain.
     pub(crate) async fn are_all_sessions_deleted(
         &self,
         client: &Client,

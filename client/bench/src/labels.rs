@@ -3,8 +3,8 @@
 //! A result's name is its identifier: it appears in JSON output, and `--against` matches results by it. Names
 //! therefore never change, and tables show these labels instead.
 
-/// The text replacements that turn a result's stable name or unit into its display label, as (phrase,
-/// replacement). They are applied in order.
+/// The (phrase, replacement) pairs that convert the names and units in a benchmark's JSON output to more
+/// readable table labels. They are applied in order.
 const LABEL_REPLACEMENTS: &[(&str, &str)] = &[
     // Throughput and CPU time.
     ("reads a second and core", "reads per second per core"),

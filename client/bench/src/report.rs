@@ -13,7 +13,8 @@ use super::workload::WorkloadMeasurement;
 pub(crate) struct BenchReport {
     /// The throughput and latency of each workload.
     pub(crate) loads: Vec<WorkloadResult>,
-    /// Individual metrics, such as memory usage and ratios between workloads.
+    /// The measured values other than workload throughput and latency, such as memory usage or the ratio
+    /// between two workloads' results.
     pub(crate) figures: Vec<Metric>,
     /// Messages for the user, such as why a benchmark was skipped.
     pub(crate) notes: Vec<String>,
@@ -36,7 +37,7 @@ pub(crate) struct FailedBenchmark {
 /// The throughput, latency and CPU cost measured for one workload.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct WorkloadResult {
-    /// The workload's name, which `--against` uses to match results between runs.
+    /// The workload's name. The `--against` option uses it to find the same workload in an earlier run.
     pub(crate) name: String,
     /// The number of requests that succeeded during the measurement.
     pub(crate) calls: u64,
@@ -48,7 +49,8 @@ pub(crate) struct WorkloadResult {
     pub(crate) rate_per_s: f64,
     /// Server CPU time per request, in microseconds.
     pub(crate) server_cpu_us: Option<f64>,
-    /// The requests per second that one server core could handle, derived from `server_cpu_us`.
+    /// The requests per second that one server core could handle, derived from the server's CPU time per
+    /// request.
     pub(crate) rate_per_core_per_s: Option<f64>,
     /// The median latency, in microseconds.
     pub(crate) p50_us: u64,
@@ -65,7 +67,7 @@ pub(crate) struct WorkloadResult {
 /// A single measured value, with its unit and the goal that it should meet.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Metric {
-    /// The metric's name, which `--against` uses to match results between runs.
+    /// The metric's name. The `--against` option uses it to find the same metric in an earlier run.
     pub(crate) name: String,
     /// The measured value, expressed in `unit`.
     pub(crate) value: f64,
@@ -202,7 +204,7 @@ pub(crate) fn format_number(value: f64) -> String {
     }
 }
 
-/// The value of one metric in an earlier run (`before`) and in the current run (`now`).
+/// The values of one metric in an earlier (baseline) run and in the current run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct MetricComparison {
     pub(super) name: String,

@@ -111,7 +111,8 @@ impl CacheEntries {
         sessions.iter().for_each(|feed_key| self.remove_by_feed_key(feed_key));
     }
 
-    /// Removes a session's entry, even if the entry was cached under another ID of the same session.
+    /// Removes a session's cache entry, if there is one. `session` is the same for all IDs that rotations
+    /// have given the session.
     pub(super) fn remove(&mut self, session: &SessionHash) {
         if let Some((sequence, bytes, entry)) = self.entries_by_session.remove(session) {
             self.sessions_by_insertion_order.remove(&sequence);
@@ -169,7 +170,7 @@ mod tests {
         let now = runtime::now();
         assert!(entries.get(&cache_key(1), b"", now).is_some());
         assert!(entries.get(&cache_key(1), b"", now + Duration::from_secs(2)).is_none());
-        assert!(entries.get(&cache_key(1), b"", now).is_none(), "gone for good");
+        assert!(entries.get(&cache_key(1), b"", now).is_none(), "the entry must be removed permanently");
         assert_eq!((entries.total_bytes, entries.sessions_by_insertion_order.len()), (0, 0));
     }
 
@@ -209,7 +210,7 @@ mod tests {
         (0..5).for_each(|number| entries.put(cache_key(number).original_id_hash, sample_entry(number, 80)));
         assert_eq!(entries.entries_by_session.len(), 3);
         entries.put(cache_key(9).original_id_hash, sample_entry(9, 5_000));
-        assert_eq!(entries.entries_by_session.len(), 3, "what is larger than all room is not kept");
+        assert_eq!(entries.entries_by_session.len(), 3, "an entry larger than the cache must not be stored");
     }
 
     #[test]

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use super::FeedSessionKey;
 
-/// The maximum number of invalidations to remember. If more happen during a read, its result is not cached,
-/// because the log can no longer show whether its session was affected.
+/// The maximum number of cache invalidations that the log remembers. If more than this happen while a read is
+/// in flight, the read's result is not cached, because its session may be among the forgotten ones.
 const LOGGED_INVALIDATIONS_MAX: usize = 4_096;
 
 /// The most recently invalidated session keys, and the total number of invalidations.
@@ -28,8 +28,9 @@ impl InvalidationLog {
         self.total_invalidations += 1;
     }
 
-    /// Returns true if the session `key` was invalidated since the log's total was `earlier_total`. Also
-    /// returns true if the log has dropped some of the invalidations since then.
+    /// Returns true if the session `key` may have been invalidated since `earlier_total` was read from
+    /// `total_invalidations`. The result is also true if the log is too short to tell, because it has dropped
+    /// some of the newer entries.
     pub(super) fn may_have_invalidated_since(&self, earlier_total: u64, key: &FeedSessionKey) -> bool {
         let newer_count = usize::try_from(self.total_invalidations - earlier_total).unwrap_or(usize::MAX);
         newer_count > self.recently_invalidated_keys.len()

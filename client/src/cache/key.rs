@@ -11,7 +11,8 @@ pub(crate) struct CacheKey {
     /// The hash of the namespace and the ID that the session was created with. Rotating the session's ID does
     /// not change this hash.
     pub(super) original_id_hash: [u8; blake3::OUT_LEN],
-    /// The hash of the namespace and the full session ID that the caller presented.
+    /// The hash of the namespace and the exact session ID that the caller passed. Unlike
+    /// `pre_rotation_session_id_hash`, it changes each time the session's ID is rotated.
     pub(super) presented_id_hash: [u8; blake3::OUT_LEN],
 }
 
@@ -25,7 +26,8 @@ impl CacheKey {
         Self { original_id_hash: hash(original_session_id(id)), presented_id_hash: hash(id) }
     }
 
-    /// Returns the index of this session's counter among the read cache's write counters.
+    /// Returns the index of the counter that the read cache increments when this session is written. The
+    /// cache uses the counter to detect a write that overlaps a read.
     pub(super) fn write_counter_index(&self) -> usize {
         self.original_id_hash[0].into()
     }

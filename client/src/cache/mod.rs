@@ -26,8 +26,8 @@ pub(crate) use key::CacheKey;
 /// The 16-byte hash that identifies a session in change feed events, in place of its secret ID.
 type FeedSessionKey = [u8; 16];
 
-/// The number of write counters in the read cache. Each session hashes to one counter, which reveals whether
-/// a write overlapped a read of that session.
+/// The number of counters that the read cache uses to detect a write that overlaps a read. Sessions are
+/// spread over the counters by hash, so many sessions share each counter.
 const WRITE_COUNTER_STRIPES: usize = 256;
 
 /// Caches one client's session reads until they expire or are invalidated.
@@ -38,8 +38,9 @@ pub(crate) struct ReadCache {
 
 struct CacheState {
     entries: CacheEntries,
-    /// Counters that detect a write during a read. Each session hashes to one counter, which is incremented
-    /// when this client starts or finishes a write to that session.
+    /// Counters that detect whether this client wrote a session while a read of it was in flight, in which
+    /// case the read is not cached. Each session hashes to one counter, which is incremented at the start and
+    /// at the end of each write.
     write_counters: [u64; WRITE_COUNTER_STRIPES],
     /// The sessions that the change feed invalidated most recently.
     feed_invalidations: InvalidationLog,
@@ -52,7 +53,8 @@ pub(crate) struct PendingRead {
     /// The value of the session's write counter at the start of the read. If the counter has changed since, a
     /// write may have overlapped the read and made its result stale.
     write_counter_at_start: u64,
-    /// The number of sessions that change feed events had invalidated when the read started.
+    /// The total number of invalidations from the change feed when the read started. Any later invalidation
+    /// may have made the read's result stale.
     invalidation_count_at_start: u64,
 }
 
@@ -69,8 +71,9 @@ impl ReadCache {
         }
     }
 
-    /// Returns the cached read for `key`, unless it has expired. If the causal token `token` is not empty,
-    /// the cached read must have sent or returned that same token.
+    /// Returns the cached read result for `key`, unless it has expired. If the causal token `token` is not
+    /// empty, the result is returned only if its own request or response carried the same token. Otherwise it
+    /// might be older than the token requires.
     pub(crate) fn get(&self, key: &CacheKey, token: &[u8]) -> Option<Read> {
         self.state.lock().entries.get(key, token, runtime::now())
     }
@@ -93,9 +96,9 @@ impl ReadCache {
         }
     }
 
-    /// Caches the result of a read, unless a write or an invalidation overlapped the read. The entry lasts
-    /// for `age_max_ms`, or until the session expires according to `clock`. `request_token` is the causal
-    /// token that the read sent.
+    /// Caches the result of a completed read, unless the session was written or invalidated while the read
+    /// was in flight. The entry lasts for `age_max_ms`, or until the session expires according to `clock`.
+    /// `request_causal_token` is the causal token that was sent with the read.
     pub(crate) fn finish_read(
         &self,
         pending: PendingRead,
@@ -176,7 +179,8 @@ impl CacheState {
     }
 }
 
-/// A guard that is held during a logout by principal or namespace. Dropping it clears the cache.
+/// A guard that clears the read cache when it is dropped. The client holds it while it logs out all sessions
+/// of a user or namespace.
 pub(crate) struct CacheLogoutGuard<'c> {
     cache: &'c ReadCache,
 }
@@ -187,7 +191,8 @@ impl Drop for CacheLogoutGuard<'_> {
     }
 }
 
-/// A guard that is held while this client writes a session. Dropping it invalidates that session.
+/// A guard that removes one session from the read cache when it is dropped. The client holds it while it
+/// writes that session.
 pub(crate) struct CacheWriteGuard<'c> {
     cache: &'c ReadCache,
     cache_key: CacheKey,

@@ -42,7 +42,8 @@ macro_rules! write_settings {
             }
 
             /// Sets an idempotency key of at most 64 bytes, so that you can resend the write without applying
-            /// it twice. By default, each request gets a random key, which covers the client's own retries.
+            /// it twice. By default, each request gets a random key, which protects only the client's
+            /// automatic retries.
             pub fn idempotency_key(mut self, key: impl Into<bytes::Bytes>) -> Self {
                 self.options().idempotency_key = key.into();
                 self
@@ -73,16 +74,17 @@ macro_rules! read_settings {
                 self
             }
 
-            /// Sets how far the responding node may be behind on revocations, in milliseconds. The read fails
-            /// with [`Error::RevocationsTooStale`](crate::Error::RevocationsTooStale) unless the node has
-            /// every revocation older than this from every region. The result includes the actual lag.
+            /// Sets the maximum replication lag for revocations that this read accepts, in milliseconds. If
+            /// the responding node may be further behind any region, it could be missing a logout, and the
+            /// read fails with [`Error::RevocationsTooStale`](crate::Error::RevocationsTooStale). The result
+            /// includes the actual lag.
             pub fn revocations_staleness_ms_max(mut self, staleness_ms_max: u64) -> Self {
                 self.options().revocations_staleness_ms_max = Some(staleness_ms_max);
                 self
             }
 
-            /// Makes the result report how far the responding node may be behind on each region's
-            /// revocations.
+            /// Makes the result include the responding node's replication lag for revocations from each
+            /// region. The lag bounds the age of any logout that the node may not have received yet.
             pub fn report_revocations_staleness(mut self) -> Self {
                 self.options().report_revocations_staleness = true;
                 self

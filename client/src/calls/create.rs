@@ -100,8 +100,9 @@ fn created_from_response(response: CreateResponse) -> Result<Created, Error> {
     })
 }
 
-/// Clamps the timeout that `rejection` names to the allowed range. Returns false if the request is unchanged,
-/// for example because the error is about another field.
+/// Moves a timeout in `request` into the allowed range, after a node rejected it as out of range. `rejection`
+/// names the timeout field and the range. Returns true if the request was changed, and is therefore worth
+/// resending.
 fn clamp_rejected_timeout(request: &mut CreateRequest, rejection: &Details) -> bool {
     let metadata_value = |name: &str| rejection.metadata.get(name).map_or("", String::as_str);
     let timeout_ms = match metadata_value("field") {

@@ -33,8 +33,8 @@ impl<'c> GetCall<'c> {
         Self { client, request: GetRequest { namespace, session_id, options: None }, timeout_ms: None }
     }
 
-    /// Makes the read extend the session's idle timeout. Such a read bypasses the cache, and the client needs
-    /// the `app` role for it.
+    /// Makes the read also restart the session's idle timeout. Such a read bypasses the client's cache. It
+    /// requires that the client has been granted the `app` role.
     pub fn touch(mut self) -> Self {
         self.options().touch = true;
         self

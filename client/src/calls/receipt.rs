@@ -46,8 +46,8 @@ impl<'c> ReceiptCall<'c> {
     }
 }
 
-/// A request that checks which regions have applied a logout by principal or by namespace. Created by
-/// [`Client::principal_receipt`].
+/// A request that checks which regions have applied a logout of a user's sessions or of a whole namespace.
+/// Created by [`Client::principal_receipt`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct PrincipalReceiptCall<'c> {
     client: &'c Client,

@@ -34,8 +34,8 @@ impl<'c> RotateCall<'c> {
         Self { client, request, timeout_ms: None }
     }
 
-    /// Sets changes to apply atomically with the rotation. If they include [`Changes::auth`], the rotation is
-    /// a login or a step-up authentication.
+    /// Sets changes to apply atomically with the session ID rotation. If they include [`Changes::auth`], the
+    /// rotation logs the user in, or raises the assurance level of an existing login (step-up).
     pub fn changes(mut self, changes: Changes) -> Self {
         self.request.changes = Some(changes.into_wire());
         self

@@ -9,10 +9,11 @@ use crate::client::Client;
 use crate::directory::DirectoryRpcClient;
 use crate::error::Error;
 
-/// A request that replaces a namespace's policy. Created by [`Client::set_policy`].
+/// A request that replaces a namespace's policy (its timeouts, limits and default consistency levels).
+/// Created by [`Client::set_policy`].
 ///
-/// The consistency levels inside the policy apply only to session requests. The policy itself is written at
-/// the consistency level set on this request.
+/// Set the consistency level for this write on the request itself. The levels inside the policy apply only to
+/// later session requests.
 #[must_use = "a request does nothing until it is awaited"]
 pub struct SetPolicyCall<'c> {
     client: &'c Client,

@@ -103,9 +103,9 @@ async fn watch_layout_with_reconnects(client: &Weak<ClientInner>) {
 /// the task connects to next.
 #[derive(Default)]
 struct LayoutWatcher {
-    /// The indexes of the nodes that were already tried. They are skipped until all other nodes have been
-    /// tried. Otherwise the client would keep retrying the nodes in its own region, even if they are
-    /// permanently gone.
+    /// The indexes of the nodes that this task has already tried to stream the layout from. The task skips
+    /// them until it has tried every node. Otherwise it would keep retrying the nodes in its own region, even
+    /// if they were permanently gone.
     tried_node_indexes: Vec<usize>,
     /// The number of failed attempts since the last layout was received.
     consecutive_failures: u32,
@@ -144,11 +144,11 @@ impl LayoutWatcher {
         Some(inner.backoff(RECONNECT_BACKOFF_MS_MAX).delay_after_attempt(self.consecutive_failures.max(1)))
     }
 
-    /// Chooses the server to stream layout updates from next. After each failure, alternates between the
-    /// nodes in the current layout and the configured endpoints.
+    /// Chooses the server to stream partition layout updates from next. After each failure, alternates
+    /// between a node from the current layout and a seed address from the configuration.
     ///
-    /// The endpoints are needed because all nodes may have moved to new addresses, which the endpoints' host
-    /// names still resolve to.
+    /// The seed addresses are needed in case all nodes have moved. The layout then has only old addresses,
+    /// but the seeds' host names resolve to the new ones.
     fn choose_next_server(&mut self, inner: &ClientInner) -> Option<(Channel, Option<NodeIdentity>)> {
         let endpoints = &inner.config.endpoints;
         let attempt = usize::try_from(self.consecutive_failures).ok()?;
@@ -170,9 +170,9 @@ impl LayoutWatcher {
     }
 }
 
-/// Makes the client route requests by `layout`, if it is newer than the current layout. If all known nodes
-/// are unreachable, installs `layout` even if it is not newer, because the current layout is useless. Always
-/// ignores a layout without nodes.
+/// Replaces the client's routing table with one built from `layout`, if `layout` is newer than the current
+/// one. If `all_nodes_unreachable` is true, the current table is useless, so any layout replaces it. A layout
+/// without nodes is always ignored.
 fn install_layout(inner: &ClientInner, layout: &Layout, all_nodes_unreachable: bool) {
     let current: Arc<Routes> = inner.routes();
     let is_newer =

@@ -63,12 +63,13 @@ pub(crate) struct ClientInner {
     _shutdown_tx: oneshot::Sender<()>,
 }
 
-/// The deadline of one request, and the properties that determine its per-attempt timeout and whether it may
-/// be hedged (sent to a second node concurrently).
+/// The deadline of one request, and the flags that control how it is retried. The flags determine each
+/// attempt's timeout, and whether the request may be hedged (sent to a second node concurrently).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestSettings {
     pub(crate) deadline: Instant,
-    /// True if the node may have to wait for other replicas. `attempt_timeout_ms` then does not apply.
+    /// True if the node may have to wait for other replicas before it responds. One attempt may then use all
+    /// the time until the deadline, instead of only `attempt_timeout_ms`.
     pub(crate) waits_for_replicas: bool,
     /// True if the request does not require replicas in other regions. Only such requests may be hedged (sent
     /// to a second node when the first is unresponsive).
@@ -76,8 +77,9 @@ pub(crate) struct RequestSettings {
 }
 
 impl RequestSettings {
-    /// If `waits_for_regions` is true, marks the request as one that waits for regions to apply a revocation.
-    /// Such a request has no per-attempt timeout, and is never sent to two nodes concurrently.
+    /// Returns these settings, adjusted for a request that waits until regions have applied a revocation.
+    /// Such a request has no per-attempt timeout, and is never sent to two nodes concurrently. Changes
+    /// nothing if `waits_for_regions` is false.
     pub(crate) fn with_region_wait(self, waits_for_regions: bool) -> Self {
         Self {
             waits_for_replicas: self.waits_for_replicas || waits_for_regions,
@@ -193,17 +195,18 @@ impl Client {
         RevokeCall::new(self, namespace, id, reason)
     }
 
-    /// Reports which regions have applied a session's revocation so far. `token` comes from the receipt that
-    /// the revocation returned, and works in any region.
+    /// Reports which regions have applied a session's revocation so far. Pass the `token` from the receipt
+    /// that `revoke` returned. The token is valid in any region.
     ///
-    /// If the receipt stays pending in every region, the revocation was lost together with the only node that
-    /// had it. Revoke the session again.
+    /// If the revocation stays pending in every region, the only node that stored it was lost. Revoke the
+    /// session again in that case.
     pub fn receipt(&self, namespace: &str, id: &SessionId, token: &CausalToken) -> ReceiptCall<'_> {
         ReceiptCall::new(self, namespace, id, token)
     }
 
-    /// Like [`Client::receipt`], but for [`Client::end_session`], [`Client::end_all_sessions`] and
-    /// [`Client::end_namespace`].
+    /// Reports which regions have applied a logout from [`Client::end_session`], [`Client::end_all_sessions`]
+    /// or [`Client::end_namespace`]. `token` comes from that logout's receipt. Otherwise works like
+    /// [`Client::receipt`].
     pub fn principal_receipt(&self, token: &CausalToken) -> PrincipalReceiptCall<'_> {
         PrincipalReceiptCall::new(self, token)
     }
@@ -227,8 +230,8 @@ impl Client {
         }
     }
 
-    /// Returns the settings for a write. Adds a random idempotency key to `options` if they have none, so
-    /// that a retry at the same node is not applied twice.
+    /// Returns the deadline and retry settings for a write. Also adds a random idempotency key to `options`
+    /// if the caller set none, so that the node does not apply a retried write twice.
     pub(crate) fn prepare_write(
         &self,
         timeout_ms: Option<u32>,
@@ -328,7 +331,8 @@ impl ClientInner {
             .collect()
     }
 
-    /// Returns a directory service client for each node, starting with the nodes in the client's region.
+    /// Returns one gRPC client per node for the directory service, which manages users' session lists and
+    /// namespace policies. Nodes in the client's region come first.
     pub(crate) fn directory_clients(&self) -> Vec<DirectoryServiceClient<Channel>> {
         let bytes_max = self.config.message_bytes_max;
         let client = |channel| DirectoryServiceClient::new(channel).max_decoding_message_size(bytes_max);

@@ -23,12 +23,13 @@ pub(super) struct NodeConnectionPool {
     pub(super) health: NodeHealth,
     pipeline_limits: PipelineLimits,
     response_bytes_max: usize,
-    /// One connection per request stream, so that the node can spread the load over its cores.
+    /// The connections to the node. Each request stream has its own connection, so that the node can spread
+    /// the load over its CPU cores.
     connections: Vec<PooledConnection>,
     next_connection_index: AtomicUsize,
 }
 
-/// One connection to a node, and the pipeline stream that currently runs over it.
+/// One connection to a node, and the multiplexed request stream (pipeline) that currently runs over it.
 struct PooledConnection {
     channel: Channel,
     pipeline: Mutex<Option<Arc<Pipeline>>>,
@@ -57,8 +58,8 @@ impl NodeConnectionPool {
         Self { identity, health, pipeline_limits, response_bytes_max, connections, next_connection_index }
     }
 
-    /// Returns the next of the node's request streams (pipelines) in round-robin order. Opens a new stream if
-    /// that one is missing or closed.
+    /// Returns the next multiplexed request stream (pipeline) to the node, in round-robin order. Opens a new
+    /// stream if the chosen connection has no open one.
     pub(super) fn next_pipeline(&self) -> Option<Arc<Pipeline>> {
         let index =
             self.next_connection_index.fetch_add(1, Ordering::Relaxed).checked_rem(self.connections.len())?;
@@ -90,8 +91,8 @@ impl NodeConnectionPool {
     }
 }
 
-/// Closes the node's streams. No request is in flight at this point, because each request holds a reference
-/// to its node.
+/// Closes the streams to the node. This cannot interrupt a request, because each request in flight holds a
+/// reference to the pool.
 impl Drop for NodeConnectionPool {
     fn drop(&mut self) {
         for pipeline in self.connections.iter().filter_map(|connection| connection.pipeline.lock().take()) {

@@ -22,7 +22,8 @@ impl ClientInner {
         (0..self.routes().table.partition_count()).collect()
     }
 
-    /// Returns the partition that `target` maps to, or `None` for `RouteTarget::AnyNode`.
+    /// Returns the partition that stores the session that `target` identifies. Returns `None` for
+    /// `RouteTarget::AnyNode`.
     pub(crate) fn partition_for_target(&self, target: RouteTarget) -> Option<u32> {
         self.routes().table.partition_for_target(target)
     }
@@ -57,13 +58,13 @@ impl ClientInner {
         Some((node_label(node), client))
     }
 
-    /// Returns the number of partitions that store sessions. They are numbered from 0, so this is also the
-    /// number that identifies the extra global partition.
+    /// Returns the number of partitions that store sessions. The result is also the ID of the global
+    /// partition (for policies and principals), which is numbered directly after the session partitions.
     pub(crate) fn session_partition_count(&self) -> u32 {
         self.routes().table.partition_count()
     }
 
-    /// Returns the partition of a record key that starts with `prefix`.
+    /// Returns the partition that stores a record, given the first two bytes of the record's key.
     pub(crate) fn partition_for_key_prefix(&self, prefix: [u8; 2]) -> u32 {
         let target = RouteTarget::SessionKeyPrefix(u16::from_be_bytes(prefix));
         let partition = self.partition_for_target(target).filter(|_| prefix != GLOBAL_PARTITION_KEY_PREFIX);
@@ -81,8 +82,8 @@ impl ClientInner {
         Some(ExportServiceClient::new(channel).max_decoding_message_size(bytes_max))
     }
 
-    /// Returns an explain service client for each node, in the order in which a request for `target` should
-    /// try them.
+    /// Returns one gRPC client per node for the explain service, which reports a session's write history. The
+    /// clients are in the order in which a request for `target` should try them.
     pub(crate) fn explain_clients(&self, target: RouteTarget) -> Vec<ExplainServiceClient<Channel>> {
         let bytes_max = self.config.message_bytes_max;
         let client = |channel| ExplainServiceClient::new(channel).max_decoding_message_size(bytes_max);

@@ -37,7 +37,8 @@ impl Routes {
         Self { table, node_pools }
     }
 
-    /// Returns the index and connection pool of the node to try next. `RoutingTable::choose_node` explains the order.
+    /// Returns the index and connection pool of the node to try next. Prefers nodes that are not in `tried`
+    /// and have the lowest `penalty`, then nodes in the client's region, then replicas of `target`.
     pub(super) fn choose_node(
         &self,
         target: RouteTarget,

@@ -5,7 +5,8 @@ use tonic::{Code, Status};
 
 use super::{Details, Error, Partial, details};
 
-/// Converts the protobuf error for a single request in a multiplexed stream or batch into an `Error`.
+/// Converts a protobuf error message into an `Error`. Nodes send such a message when one request in a stream
+/// or batch fails.
 pub(crate) fn from_wire(error: v1::Error) -> Error {
     let details = Details {
         message: error.message,
@@ -117,7 +118,7 @@ mod tests {
         assert!(matches!(error_from_wire(Code::Unavailable, "NOT_YET", 5), Error::NotYet(_)));
         let shortfall = error_from_wire(Code::DeadlineExceeded, "CONSISTENCY_NOT_REACHED", 0);
         assert!(matches!(shortfall, Error::Partial(_)));
-        assert!(!shortfall.is_retryable(), "the write is kept; repeating it is the caller's decision");
+        assert!(!shortfall.is_retryable(), "a partially applied write must not be retryable");
     }
 
     #[test]
@@ -137,6 +138,9 @@ mod tests {
             Error::InvalidArgument(_)
         ));
         assert!(matches!(error_from_wire(Code::FailedPrecondition, "SOMETHING_NEW", 0), Error::Server(_)));
-        assert!(matches!(error_from_wire(Code::Ok, "", 0), Error::Server(_)), "never taken for success");
+        assert!(
+            matches!(error_from_wire(Code::Ok, "", 0), Error::Server(_)),
+            "an error with code OK must not be treated as success"
+        );
     }
 }

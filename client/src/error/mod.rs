@@ -32,8 +32,8 @@ pub enum Error {
     /// gives the time of the rotation. The node records the use of the old ID for auditing.
     #[error("session ID was rotated: {0}")]
     Rotated(Box<Details>),
-    /// Another request has already rotated this session ID. The ID remains valid during its grace period, but
-    /// cannot be rotated again. Nothing was changed.
+    /// The session ID cannot be rotated, because another request has already rotated it. The old ID remains
+    /// valid for other requests until its grace period ends. Nothing was changed.
     #[error("session ID was already rotated: {0}")]
     AlreadyRotated(Box<Details>),
     /// The request tried to create a session with an application-supplied ID, but a session with that ID
@@ -53,9 +53,12 @@ pub enum Error {
     /// The replica cannot determine the session's state yet. The session may still be valid, so keep its
     /// cookie and retry.
     ///
-    /// Either the writes that the causal token covers did not arrive in time, or the replica does not know
-    /// the session and cannot reach regions that might. In the second case, the metadata key
-    /// `unasked_regions` lists those regions.
+    /// There are two causes:
+    ///
+    /// - The request carried a causal token, and the earlier writes that it identifies did not replicate in
+    ///   time.
+    /// - The replica does not have the session, and cannot reach other regions that might have it. The
+    ///   metadata key `unasked_regions` lists those regions.
     #[error("session state not available yet: {0}")]
     NotYet(Box<Details>),
     /// A partial success. The write was applied and will keep replicating, but too few replicas confirmed it
@@ -65,12 +68,12 @@ pub enum Error {
     /// Too few replicas responded to a read in time. Nothing was changed.
     #[error("consistency level not reached: {0}")]
     ConsistencyNotReached(Box<Details>),
-    /// The replica may be further behind on other regions' revocations than the read allows. The metadata has
-    /// the keys `staleness_ms`, `staleness_ms_max` and `regions`.
+    /// The replica may be missing logouts from other regions, because its replication lag may exceed the
+    /// limit that the read set. The metadata has the keys `staleness_ms`, `staleness_ms_max` and `regions`.
     #[error("revocations too stale: {0}")]
     RevocationsTooStale(Box<Details>),
-    /// The session has no login that is as strong and as recent as the read requires. The metadata key
-    /// `missing` names the unmet requirement: `login`, `level` or `age`.
+    /// The read required a recent login at a minimum assurance level, and the session does not have one. The
+    /// metadata key `missing` names the unmet requirement: `login`, `level` or `age`.
     #[error("login required: {0}")]
     LoginNeeded(Box<Details>),
     /// The client's certificate was rejected, or the client lacks the role that this request requires.
@@ -104,7 +107,8 @@ pub struct Details {
     /// A machine-readable error code such as `SESSION_REVOKED`, as listed in docs/reference/grpc.md. Empty if
     /// the node sent none.
     pub reason: String,
-    /// Details that depend on the reason, for example `field`, `limit` and `actual`.
+    /// Extra key-value details about the error. The keys depend on `reason`: for example, a size limit error
+    /// has `field`, `limit` and `actual`.
     pub metadata: BTreeMap<String, String>,
     /// How long to wait before retrying, in milliseconds. 0 if the node gave no hint.
     pub retry_after_ms: u32,

@@ -11,8 +11,8 @@ use sojourn_proto::session::v1;
 pub struct Auth {
     /// The application's name for the authenticated user or machine. Empty means anonymous.
     pub principal: String,
-    /// The assurance level: how strongly the user authenticated, from 0 (anonymous) upward. If logins are
-    /// concurrent, the one with the lower level wins.
+    /// The assurance level: how strongly the user authenticated, from 0 (anonymous) upward. If two replicas
+    /// accept different logins for a session concurrently, the login with the lower level wins.
     pub level: u32,
     /// The authentication methods that were used, for example `pwd` or `otp` (RFC 8176).
     pub methods: Vec<String>,

@@ -17,7 +17,8 @@ pub enum Consistency {
 }
 
 impl Consistency {
-    /// Returns this level's protobuf enum value, which the consistency fields of a namespace policy expect.
+    /// Returns this consistency level as its protobuf enum number. Use it to fill in the consistency fields
+    /// of a namespace policy.
     #[must_use]
     pub fn number(self) -> i32 {
         self.to_wire().into()
@@ -45,7 +46,8 @@ pub enum Durability {
 }
 
 impl Durability {
-    /// Returns this setting's protobuf enum value, which the durability field of a namespace policy expects.
+    /// Returns this durability setting as its protobuf enum number. Use it to fill in the durability field of
+    /// a namespace policy.
     #[must_use]
     pub fn number(self) -> i32 {
         self.to_wire().into()

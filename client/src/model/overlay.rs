@@ -99,7 +99,8 @@ fn is_equivalent(left: &Value, right: &Value) -> bool {
 /// Returns true if the numbers in two JSON documents match digit for digit. Comparing parsed documents is not
 /// enough, because `serde_json` rounds long numbers.
 ///
-/// The documents must already compare equal in `serde_json`, whose nesting limit then bounds this recursion.
+/// Call this only for documents that `serde_json` has parsed and found equal. Its nesting limit then bounds
+/// the recursion depth here.
 fn has_identical_numbers(left: &str, right: &str) -> bool {
     fn object_members(text: &str) -> BTreeMap<String, &RawValue> {
         serde_json::from_str(text).unwrap_or_default()

@@ -86,6 +86,6 @@ mod tests {
         assert!(!some.is_complete());
         assert_eq!(receipt_with_regions(&[("eu", true)]).to_string(), "applied in eu");
         assert_eq!(receipt_with_regions(&[("eu", false)]).to_string(), "applied in none; pending eu");
-        assert!(!receipt_with_regions(&[]).is_complete(), "an answer without a receipt says nothing");
+        assert!(!receipt_with_regions(&[]).is_complete(), "an empty receipt must not be complete");
     }
 }

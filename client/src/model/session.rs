@@ -44,8 +44,9 @@ pub struct Session {
 }
 
 impl Session {
-    /// Removes all content except the named attributes. Does nothing if `attributes` is empty. The client
-    /// filters locally because older nodes ignore the attribute selection and return the whole session.
+    /// Removes all counters, sets and attributes from the session, except the attributes named in
+    /// `attributes`. Does nothing if `attributes` is empty. The client must filter locally, because older
+    /// nodes ignore a read's attribute selection and return the whole session.
     pub(crate) fn retain_only_attributes(&mut self, attributes: &[String]) {
         if !attributes.is_empty() {
             self.attributes.retain(|name, _| attributes.contains(name));
@@ -128,7 +129,7 @@ pub struct Created {
 /// The result of reading a session.
 #[derive(Clone, Debug)]
 pub struct Read {
-    /// The session's state.
+    /// The session that was read, with its content and timestamps.
     pub session: Session,
     /// A causal token. A later request that passes it, in any region, sees a state at least as new as this
     /// one.
@@ -138,9 +139,9 @@ pub struct Read {
     /// True if the read used an old session ID that a rotation has replaced. That ID is accepted only until
     /// its grace period ends. The new ID was returned to the caller that requested the rotation.
     pub id_replaced: bool,
-    /// How far the responding replica may be behind on each region's revocations, in milliseconds, by region
-    /// name. Each value is an upper bound, and `None` means unknown. The map is empty unless the read
-    /// requested it.
+    /// The responding replica's replication lag for revocations, in milliseconds, by the name of the source
+    /// region. The replica may be missing logouts that are newer than this. Each value is an upper bound, and
+    /// `None` means unknown. The map is empty unless the read requested it.
     pub revocations_staleness_ms: BTreeMap<String, Option<u64>>,
 }
 

@@ -38,13 +38,14 @@ pub(super) struct RequestSlot {
 pub(super) struct QueuedRequest {
     pub(super) request: PipelineCall,
     pub(super) size_bytes: usize,
-    /// If set, the request may be sent only while the node has this incarnation number, which changes when
-    /// the node restarts.
+    /// The incarnation (restart counter) that the node must still have for this request to be sent. It is set
+    /// on a retried write, which a restarted node would apply a second time.
     pub(super) required_node_incarnation: Option<u32>,
 }
 
 impl PipelineState {
-    /// Assigns a slot to a new request, and returns the request's ID.
+    /// Stores a new request's response sender in a free slot. Returns the request ID, which matches the
+    /// node's response to that slot.
     pub(super) fn reserve_slot(&mut self, response_tx: oneshot::Sender<PipelineResult>) -> u64 {
         let index = self.free_slot_indexes.pop().unwrap_or_else(|| {
             self.request_slots.push(RequestSlot::default());
@@ -80,8 +81,8 @@ impl PipelineState {
             .is_some_and(|(required, incarnation)| required != incarnation)
     }
 
-    /// Releases the slots of the queued requests that must not be sent because the node has restarted, and
-    /// returns their response senders.
+    /// Cancels the queued retries of writes that were first sent before the node restarted. Returns their
+    /// response senders, so that the caller can report the failure.
     pub(super) fn release_requests_for_old_incarnation(&mut self) -> Vec<oneshot::Sender<PipelineResult>> {
         let stale = self
             .send_queue

@@ -82,8 +82,8 @@ impl Pipeline {
         self.in_flight_permits.is_closed()
     }
 
-    /// Records the incarnation (a number that increases at each restart) that the node reported when it
-    /// accepted the stream. Fails the queued requests that require a different incarnation.
+    /// Records the node's incarnation (restart counter), which the node reports when it accepts the stream.
+    /// Fails any queued retry of a write that was first sent before the node restarted.
     pub(crate) fn set_node_incarnation(&self, incarnation: Option<u32>) {
         let mut state = self.state.lock();
         state.node_incarnation = incarnation;
@@ -118,8 +118,9 @@ impl Pipeline {
         self.fail_all_requests(error, PipelineError::OutcomeUnknown);
     }
 
-    /// Closes the pipeline after the node ended the stream cleanly. A node does that only after responding to
-    /// every request that it accepted, so the remaining requests fail as not executed.
+    /// Closes the pipeline after the node ended the stream cleanly, and fails the remaining requests with
+    /// `NotExecuted`. They cannot have run, because a node responds to every request that it accepted before
+    /// it ends a stream.
     pub(crate) fn close_cleanly(&self, error: Error) {
         self.fail_all_requests(error, PipelineError::NotExecuted);
     }

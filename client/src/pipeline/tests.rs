@@ -61,9 +61,9 @@ async fn late_response_does_not_reach_next_user_of_slot() {
     let mut next = Box::pin(send(&pipeline, get_request(1)));
     assert!(next.as_mut().now_or_never().is_none());
     let new = next_batch(&pipeline).unwrap()[0].id;
-    assert_ne!(old, new, "the place is the same, the generation is not");
+    assert_ne!(old, new, "a reused slot must have a new generation");
     pipeline.dispatch_responses(vec![response_for(old)]);
-    assert!(next.as_mut().now_or_never().is_none(), "somebody else's answer");
+    assert!(next.as_mut().now_or_never().is_none(), "a late response must not reach the slot's next user");
     pipeline.dispatch_responses(vec![response_for(new), response_for(new), response_for(77)]);
     assert!(next.await.is_ok());
 }
@@ -84,7 +84,10 @@ async fn full_queue_rejects_requests_until_canceled_ones_are_dropped() {
     let rejected = send(&pipeline, get_request(250)).await;
     assert!(matches!(rejected, Err(PipelineError::NotExecuted(Error::Overloaded(_)))));
     drop(first);
-    assert!(send(&pipeline, get_request(250)).now_or_never().is_none(), "there is room again");
+    assert!(
+        send(&pipeline, get_request(250)).now_or_never().is_none(),
+        "the queue must accept requests again"
+    );
 }
 
 #[tokio::test]
@@ -100,7 +103,7 @@ async fn broken_stream_distinguishes_sent_from_unsent_requests() {
     assert!(matches!(waiting.await, Err(PipelineError::NotExecuted(Error::Unavailable(_)))));
     assert!(
         matches!(send(&pipeline, get_request(1)).await, Err(PipelineError::NotExecuted(_))),
-        "closed for good"
+        "the pipeline must stay closed"
     );
     assert!(matches!(pipeline.next_writer_action(Waker::noop()), WriterAction::EndStream));
 }
@@ -115,5 +118,5 @@ async fn requests_beyond_in_flight_limit_wait() {
     pipeline.dispatch_responses(vec![response_for(sent[0].id)]);
     assert!(callers.remove(0).await.is_ok());
     assert!(callers[7].as_mut().now_or_never().is_none());
-    assert_eq!(next_batch(&pipeline).unwrap().len(), 1, "the ninth");
+    assert_eq!(next_batch(&pipeline).unwrap().len(), 1, "the ninth request must be sent once a slot is free");
 }

@@ -14,7 +14,8 @@ pub(crate) enum AttemptError {
     OutcomeUnknown(Error, Option<u32>),
 }
 
-/// Ranks the errors from a request's attempts by how informative they are for the caller, from least to most.
+/// Ranks attempt errors from least to most informative. When all attempts of a request fail, the caller gets
+/// the error with the highest rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ErrorPriority {
     /// No response arrived in time.
@@ -23,7 +24,8 @@ pub(super) enum ErrorPriority {
     ConnectionFailed,
     /// The node reported why it did not execute the request.
     RejectedWithReason,
-    /// A write may have been applied. A later failure must not hide this from the caller.
+    /// A write may have been applied. This outranks other retryable errors, so that a later failed attempt
+    /// cannot hide the possible write from the caller.
     OutcomeUnknown,
     /// The node's response is definitive, so the request is not retried.
     NonRetryable,
@@ -35,8 +37,8 @@ impl AttemptError {
         if is_node_failure(&error) { Self::Retryable(error) } else { Self::NonRetryable(error) }
     }
 
-    /// Classifies an error from a write, and preserves the fact that the write may have been applied.
-    /// `incarnation` is the restart counter of the node that received the write.
+    /// Classifies the error from a write. Returns `OutcomeUnknown` if the node failed and the write may have
+    /// been applied. `incarnation` is the restart counter of the node that received the write.
     pub(crate) fn classify_write(error: Error, incarnation: Option<u32>) -> Self {
         if may_have_been_applied(&error) {
             Self::classify_unanswered_write(error, incarnation)
@@ -45,7 +47,8 @@ impl AttemptError {
         }
     }
 
-    /// Classifies an error from a write that was sent but got no response.
+    /// Classifies the error from a write that may have been applied, for example because no response arrived.
+    /// A failure of the node or its connection becomes `OutcomeUnknown`.
     pub(crate) fn classify_unanswered_write(error: Error, incarnation: Option<u32>) -> Self {
         match Self::classify_safe_to_repeat(error) {
             Self::Retryable(error) => Self::OutcomeUnknown(error, incarnation),
@@ -53,9 +56,9 @@ impl AttemptError {
         }
     }
 
-    /// Classifies an error from one of the configured endpoints. Only a rejection of the request or of the
-    /// client stops the retries. Any other error is retryable, because the endpoint's host name may have
-    /// resolved to a server that is not a node.
+    /// Classifies an error from contacting one of the seed addresses in the client's configuration. The error
+    /// is non-retryable only if the request or the client was rejected. Any other error is retryable, because
+    /// the host name may have resolved to a server that is not a node.
     pub(crate) fn classify_endpoint_error(error: Error) -> Self {
         if is_permanent_rejection(&error) { Self::NonRetryable(error) } else { Self::Retryable(error) }
     }

@@ -8,7 +8,8 @@ use crate::backoff;
 use crate::config::ClientConfig;
 use crate::runtime::{self, Environment};
 
-/// The limits after which a request fails, even though another attempt might succeed.
+/// The limits on retrying a request: the number of attempts, the overall deadline, and the backoff between
+/// attempts.
 #[derive(Clone, Copy)]
 pub(crate) struct RetryLimits<'c> {
     /// The maximum number of attempts, including the first.

@@ -166,12 +166,15 @@ async fn returns_most_informative_error() {
     assert_eq!(error.reason(), "NOT_READY");
     let (error, _) =
         run_failing_nodes(vec![AttemptError::classify_safe_to_repeat(not_ready_error()), overloaded()]).await;
-    assert_eq!(error.reason(), "OVERLOADED", "the last one of those that say equally much");
+    assert_eq!(error.reason(), "OVERLOADED", "the last of equally informative errors must win");
     let maybe_applied = AttemptError::classify_write(Error::DeadlineExceeded, None);
     let (error, _) =
         run_failing_nodes(vec![maybe_applied, AttemptError::classify_safe_to_repeat(not_ready_error())])
             .await;
-    assert!(matches!(error, Error::DeadlineExceeded), "it may have been made all the same: {error:?}");
+    assert!(
+        matches!(error, Error::DeadlineExceeded),
+        "the write may have been applied, so expected a timeout: {error:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -198,11 +201,11 @@ async fn stops_at_attempt_limit_or_before_backoff_passes_deadline() {
     // the deadline.
     assert!(
         started_at < runtime::now() && runtime::now() <= deadline,
-        "it waits between attempts, and not in vain"
+        "retries must back off, but not past the deadline"
     );
     assert_eq!(
         attempts_made(limits_without_backoff(5, Some(runtime::now()))).await,
         1,
-        "no time is left for a second one"
+        "there must be no retry after the deadline"
     );
 }

@@ -17,27 +17,26 @@ pub(crate) struct NodeHealth {
 }
 
 impl NodeHealth {
-    /// Returns a penalty that steers requests away from a failing node: 0 if the node is eligible, and
-    /// otherwise its number of consecutive failures.
+    /// Returns a penalty that steers requests away from this node if it has failed recently. The penalty is 0
+    /// if the node may be used, and otherwise its number of consecutive failures.
     ///
-    /// `can_retry_elsewhere` is true if the request can fail over when this node does not respond. Requests
-    /// that cannot fail over avoid the node for longer, so that they are not the first to test whether it has
-    /// recovered.
+    /// `can_retry_elsewhere` is true if the request can fail over to another node. Requests that cannot fail
+    /// over avoid a failed node for longer, so that safer requests test first whether it has recovered.
     pub(crate) fn routing_penalty(&self, can_retry_elsewhere: bool, now: impl FnOnce() -> Duration) -> u32 {
         let is_eligible =
             if can_retry_elsewhere { self.is_out_of_cooldown(now) } else { self.has_no_recent_failure(now) };
         if is_eligible { 0 } else { self.consecutive_failures.load(Ordering::Relaxed).max(1) }
     }
 
-    /// Returns true unless the client is avoiding the node after a recent failure. `now` is called only if
-    /// the node has failed, which keeps the common case cheap.
+    /// Returns true if the client may use the node, because it has not failed or its cooldown after a failure
+    /// has ended. `now` is called only if the node has failed, which keeps the common case cheap.
     pub(crate) fn is_out_of_cooldown(&self, now: impl FnOnce() -> Duration) -> bool {
         self.consecutive_failures.load(Ordering::Relaxed) == 0
             || self.cooldown_until_ms.load(Ordering::Relaxed) <= duration_to_ms(now())
     }
 
-    /// Returns true if the node has not failed since its last success, or if the cooldown after its last
-    /// failure ended at least `COOLDOWN_MAX_MS` ago.
+    /// Returns true if the node's last request succeeded, or if its last failure is long past. A failure is
+    /// long past once its cooldown has been over for `COOLDOWN_MAX_MS`.
     fn has_no_recent_failure(&self, now: impl FnOnce() -> Duration) -> bool {
         self.consecutive_failures.load(Ordering::Relaxed) == 0
             || self.cooldown_until_ms.load(Ordering::Relaxed).saturating_add(COOLDOWN_MAX_MS)

@@ -5,8 +5,7 @@ use std::sync::LazyLock;
 
 use blake3::hazmat::{ContextKey, HasherExt, hash_derive_key_context};
 
-/// The character that a rotation appends to a session's original ID, followed by a new secret: `<original
-/// ID>~<secret>`.
+/// The separator in a rotated session ID, which has the form `<original ID>~<new secret>`.
 const ROTATION_SECRET_SEPARATOR: char = '~';
 
 const LOCATOR_HASH_CONTEXT: &str = "sojourn 2026-11 session locator v1";
@@ -27,7 +26,8 @@ pub(crate) fn original_session_id(id: &str) -> &str {
 pub(crate) enum RouteTarget {
     /// Any node can serve the request.
     AnyNode,
-    /// The request should go to a replica of the partition for this 16-bit session key prefix.
+    /// Send the request to a replica of the session's partition. The value is a 16-bit hash of the namespace
+    /// and session ID, which determines that partition.
     SessionKeyPrefix(u16),
 }
 
@@ -44,7 +44,8 @@ impl RouteTarget {
     }
 }
 
-/// Maps a 16-bit key prefix to one of `count` partitions.
+/// Returns the index of the partition that stores a session, given the session's 16-bit hash `prefix` and the
+/// number of partitions `count`.
 pub(super) fn partition_for_key_prefix(prefix: u16, count: u32) -> usize {
     let partition = (u64::from(prefix) * u64::from(count)) >> 16;
     usize::try_from(partition).unwrap_or(usize::MAX)

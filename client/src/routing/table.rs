@@ -19,8 +19,8 @@ pub(crate) struct NodeIdentity {
 #[derive(Debug, Default)]
 pub(crate) struct RoutingTable {
     pub(crate) layout_version: u64,
-    /// The Raft log index that the partition layout reflects. Of two layouts with the same version, the one
-    /// with the higher index is newer. 0 if the node did not report it.
+    /// The Raft log index of the cluster state that the partition layout was built from, or 0 if the node did
+    /// not report it. If two layouts have the same version, the one with the higher index is newer.
     pub(crate) layout_raft_index: u64,
     pub(crate) nodes: Vec<NodeIdentity>,
     partition_count: u32,
@@ -101,7 +101,8 @@ impl RoutingTable {
         self.partition_count
     }
 
-    /// Returns the partition that `target` maps to, or `None` for [`RouteTarget::AnyNode`].
+    /// Returns the partition that stores the session that `target` identifies. Returns `None` for
+    /// [`RouteTarget::AnyNode`].
     pub(crate) fn partition_for_target(&self, target: RouteTarget) -> Option<u32> {
         match target {
             RouteTarget::AnyNode => None,

@@ -47,7 +47,11 @@ fn failures_rotate_through_all_nodes() {
         tried.push(table.choose_node(target, 0, &tried, |_| 0).unwrap());
     }
     assert_eq!(tried, [0, 1, 2, 4, 3]);
-    assert_eq!(table.choose_node(target, 0, &tried, |_| 0), Some(0), "all tried: the best again");
+    assert_eq!(
+        table.choose_node(target, 0, &tried, |_| 0),
+        Some(0),
+        "once all nodes are tried, the best must be chosen again"
+    );
 }
 
 #[test]
@@ -55,7 +59,11 @@ fn unhealthy_nodes_are_tried_last() {
     let table = sample_table("eu");
     let target = RouteTarget::SessionKeyPrefix(0);
     assert_eq!(table.choose_node(target, 0, &[], |index| u32::from(index < 2)), Some(2));
-    assert_eq!(table.choose_node(target, 0, &[], |_| 1), Some(0), "an opinion never stops a call");
+    assert_eq!(
+        table.choose_node(target, 0, &[], |_| 1),
+        Some(0),
+        "a node must be chosen even if all are unhealthy"
+    );
     assert_eq!(table.choose_node(target, 0, &[], |index| if index == 2 { 1 } else { 5 }), Some(2));
     assert_eq!(RoutingTable::default().choose_node(target, 0, &[], |_| 0), None);
 }
@@ -76,12 +84,12 @@ fn locator_matches_test_vector() {
     assert_eq!(
         RouteTarget::for_session("shop", "abc~AAAA"),
         RouteTarget::for_session("shop", "abc"),
-        "a rotation leaves a session where it is"
+        "rotation must not change a session's route"
     );
     assert_ne!(
         RouteTarget::for_session("sho", "pabc"),
         RouteTarget::SessionKeyPrefix(60_299),
-        "namespace and id are kept apart"
+        "the hash must separate the namespace from the ID"
     );
 }
 

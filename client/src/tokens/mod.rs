@@ -123,9 +123,9 @@ impl Client {
             .map(Into::into)
     }
 
-    /// Issues an access token, extends the session's idle timeout and rotates the session ID, which serves as
-    /// the refresh token. Returns the access token and the new ID. The old ID becomes invalid immediately,
-    /// and reusing it revokes the session in every region.
+    /// Exchanges a session ID, used as a refresh token, for a new access token and a new session ID. Also
+    /// restarts the session's idle timeout. The old ID becomes invalid immediately, and reusing it revokes
+    /// the session in every region.
     ///
     /// # Errors
     /// Returns [`Error::Rotated`] if the ID was already replaced. Otherwise fails like

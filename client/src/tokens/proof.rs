@@ -65,7 +65,8 @@ struct ProofClaims {
     ath: String,
 }
 
-/// The sender's key and the replay detection data from a `DPoP` proof that passed verification.
+/// The result of verifying a `DPoP` proof: the thumbprint of the sender's key, and the ID and creation time
+/// that are used to detect a replay.
 pub(super) struct VerifiedProof {
     /// The thumbprint of the sender's public key (RFC 7638).
     pub(super) key_thumbprint: String,
@@ -123,11 +124,11 @@ impl KeyProof<'_> {
 /// rejected.
 #[derive(Default)]
 pub(super) struct ReplayCache {
-    /// The creation time of each used proof, in seconds since the Unix epoch. The key is the proof's
-    /// `replay_id`.
+    /// The creation time of each proof that was already used, in seconds since the Unix epoch, keyed by the
+    /// proof's unique ID.
     issued_at_s_by_replay_id: HashMap<[u8; 32], u64>,
-    /// The cache size that triggers the next removal of expired proofs. It is twice the size after the last
-    /// removal, which keeps the amortized cost constant.
+    /// The number of entries at which expired proofs are next removed. After each removal, it is set to twice
+    /// the remaining number, which keeps the amortized cost constant.
     next_prune_len: usize,
 }
 
@@ -251,7 +252,7 @@ mod tests {
         cache.next_prune_len = 0;
         assert!(
             cache.record_first_use(&second, NOW_S + 2 * PROOF_CLOCK_SKEW_S_MAX),
-            "it is over, and no longer kept in mind"
+            "an expired proof must be pruned from the cache"
         );
     }
 

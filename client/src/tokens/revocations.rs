@@ -17,14 +17,17 @@ pub(super) struct RevocationList {
     /// logout, and the `sid` claim of the session that it exempted, if any.
     global_logouts_by_principal: HashMap<String, (u64, Option<String>)>,
     namespace_logout_at_ms: Option<u64>,
-    /// The time since which this list has every revocation: the start of the change feed subscription, or the
-    /// last time that the feed missed events.
+    /// The time from which this list is known to contain every revocation, in milliseconds since the Unix
+    /// epoch. It starts as the time of the change feed subscription, and moves forward whenever the feed
+    /// misses events.
     pub(super) complete_since_ms: u64,
-    /// The `sid` claims of the sessions that a node has confirmed as live since `complete_since_ms`.
+    /// The sessions that a node has confirmed as live, identified by their `sid` claim. The set is cleared
+    /// whenever the change feed misses events.
     confirmed_live_sids: HashSet<String>,
 }
 
-/// Formats a session's change feed key as it appears in a token's `sid` claim, in hexadecimal.
+/// Formats `key`, the hash that identifies a session in the change feed, as the hexadecimal string that a
+/// token's `sid` claim contains.
 fn format_sid_claim(key: [u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(key))
 }
@@ -55,16 +58,19 @@ impl RevocationList {
         }
     }
 
-    /// Records that a node confirmed a session as live. Pass the value that `self.complete_since_ms` had when
-    /// the request was sent. If the change feed has missed events since then, the confirmation is ignored,
-    /// because one of them may be a revocation.
+    /// Records that a node has confirmed that the session `sid` is live.
+    ///
+    /// The last argument is the value of `all_revocations_known_since_ms` from before the node was asked. A
+    /// different value now means that the change feed has missed events, possibly a revocation. The
+    /// confirmation is then ignored.
     pub(super) fn mark_session_live(&mut self, sid: String, complete_since_ms: u64) {
         if complete_since_ms == self.complete_since_ms {
             self.confirmed_live_sids.insert(sid);
         }
     }
 
-    /// Rejects a token if it was revoked, or if this list may have missed its revocation.
+    /// Returns an error if the token's session was revoked. Also returns an error if the token is older than
+    /// this list's complete history, unless a node has confirmed that its session is live.
     pub(super) fn check_not_revoked(&self, claims: &Claims) -> Result<(), TokenRefused> {
         if self.is_revoked(claims) {
             return Err(TokenRefused::Ended);
@@ -85,11 +91,12 @@ impl RevocationList {
         self.global_logouts_by_principal.retain(|_, (at_ms, _)| is_recent(*at_ms));
     }
 
-    /// Returns true if the token's session was revoked, directly or by a logout of its principal or
-    /// namespace.
+    /// Returns true if the token's session was revoked, either directly or by a logout of its user or its
+    /// whole namespace.
     ///
-    /// A region that had not yet received a logout may have issued the token afterward, so the login time is
-    /// checked too. A login in the same second as a logout counts as earlier than the logout.
+    /// A logout revokes a token if it happened after the token's login. The issue time is not enough, because
+    /// a region that has not yet received the logout can still issue tokens. A login in the same second as
+    /// the logout counts as revoked.
     fn is_revoked(&self, claims: &Claims) -> bool {
         let is_before = |at_ms: u64| {
             let is_login_known = claims.auth_time > 0;

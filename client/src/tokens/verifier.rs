@@ -18,8 +18,8 @@ use crate::error::Error;
 use crate::runtime;
 use crate::watch::Watch;
 
-/// How often the public keys are reloaded. The interval is short because, when an operator replaces a stolen
-/// key, the new key is published only minutes before it is used.
+/// How often the verifier reloads the cluster's public keys. The interval is short because, after a key is
+/// stolen, nodes start signing with its replacement only minutes after publishing it.
 const KEY_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay between attempts to resubscribe to the change feed.
 const RESUBSCRIBE_DELAY: Duration = Duration::from_secs(1);
@@ -70,8 +70,9 @@ pub enum TokenRefused {
     /// a proof.
     #[error("the token's proof of possession is missing or invalid")]
     Unproven,
-    /// The token was issued before the verifier started or before the change feed missed events, so the
-    /// verifier may not know about its revocation. Call [`TokenVerifier::confirm`] to check with a node.
+    /// The verifier cannot tell whether the token's session was revoked. The token was issued before the
+    /// verifier started, or before a gap in its change feed. Call [`TokenVerifier::confirm`] to check with a
+    /// node.
     #[error("the token predates the verifier's revocation history and must be confirmed")]
     Unconfirmed,
 }
@@ -112,9 +113,11 @@ struct VerifierState {
 type VerificationKeys = HashMap<String, (Algorithm, DecodingKey)>;
 
 impl Client {
-    /// Creates a verifier for the namespace's tokens that are issued for `audience`. This method waits up to
-    /// one second, because token timestamps are whole seconds. Tokens issued after the wait are then known to
-    /// be newer than the verifier.
+    /// Creates a verifier for the access tokens that `namespace` issues for the service `audience`.
+    ///
+    /// This method waits for the next whole second before it returns, because token timestamps have
+    /// one-second precision. The verifier can then tell that any later token was issued after it began to
+    /// track revocations.
     ///
     /// # Errors
     /// Fails if no node responds in time, or if this client lacks permission to watch the namespace.

@@ -55,8 +55,8 @@ impl<S, L: Layer<Inside<S>>> Layer<S> for CookieAge<L> {
     }
 }
 
-/// The outer service that [`CookieAge`] wraps around the session middleware. It provides the task-local slot
-/// through which the store finds the request's session.
+/// The outer service that [`CookieAge`] wraps around the `tower-sessions` middleware. It creates a task-local
+/// variable for each request, through which the session store can later shorten the cookie's lifetime.
 #[derive(Clone, Debug)]
 pub struct Outside<S>(S);
 
@@ -97,8 +97,9 @@ impl<B, S: Service<Request<B>>> Service<Request<B>> for Inside<S> {
     }
 }
 
-/// Shortens the current request's session expiry to the lifetime that the node granted. `tower-sessions`
-/// builds the cookie from that expiry after the save. Does nothing unless the application uses `CookieAge`.
+/// Limits the current request's `tower-sessions` expiry to `expires_after_ms`, the lifetime that the node
+/// granted. This keeps the cookie, which is built from that expiry, from outliving the session. Does nothing
+/// unless the application uses the `CookieAge` layer.
 pub(super) fn cap_session_expiry(expires_after_ms: u64) {
     let granted = Duration::milliseconds(i64::try_from(expires_after_ms).unwrap_or(i64::MAX));
     let shorten = |session: &Session| {

@@ -29,12 +29,13 @@ impl SessionFingerprint {
         Self { value_hashes, idle_timeout_ms }
     }
 
-    /// Returns the number of values in the fingerprint.
+    /// Returns the number of session attributes that the fingerprint has a hash for.
     pub(super) fn len(&self) -> usize {
         self.value_hashes.len()
     }
 
-    /// Returns the changes that turn the fingerprinted session into `data`.
+    /// Compares `data` with the stored hashes, and returns the attribute writes and removals that make the
+    /// session equal to `data`.
     ///
     /// # Errors
     /// Fails if `data` contains the reserved key `BASELINE_KEY`.

@@ -60,8 +60,9 @@ impl LogoutRetrier {
     }
 }
 
-/// Returns true if no further retry is needed: the session has ended, or every node would reject the request.
-/// After any other error, including a timeout, the session may still be live.
+/// Returns true if a logout that failed with `error` should not be retried, because the session has already
+/// ended or every node would reject the request. After any other error, including a timeout, the session may
+/// still be live.
 fn should_stop_retrying(error: &Error) -> bool {
     error.is_gone() || is_permanent_rejection(error) || matches!(error, Error::Partial(_))
 }

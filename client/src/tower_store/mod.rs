@@ -88,10 +88,11 @@ impl SojournStore {
         }
     }
 
-    /// Sets the maximum lifetime of a session regardless of activity, in milliseconds. If a session is
-    /// created with a longer expiry, that expiry is used instead. The namespace's policy provides the default
-    /// and the upper limit. Nodes store a few bytes per session until this lifetime has passed, even if the
-    /// session ends earlier.
+    /// Sets the maximum lifetime of a session regardless of activity, in milliseconds. If the application
+    /// creates a session with a longer `tower-sessions` expiry, that expiry becomes the maximum lifetime
+    /// instead. The namespace's policy provides the default and the upper limit.
+    ///
+    /// Even if a session ends early, nodes keep a tombstone of a few bytes until this lifetime has passed.
     #[must_use]
     pub fn absolute_timeout_ms(mut self, timeout_ms: u64) -> Self {
         self.absolute_timeout_ms = Some(timeout_ms);
@@ -231,9 +232,11 @@ fn to_session_id(id: &Id) -> SessionId {
     SessionId::from(id.to_string())
 }
 
-/// Returns the time until `expiry` in milliseconds, rounded up to whole seconds and at least one second.
-/// Without the rounding, the time spent handling a request would make an unchanged idle timeout look changed
-/// at the next save.
+/// Returns the time from now until `expiry`, in milliseconds, rounded up to whole seconds. The minimum is one
+/// second.
+///
+/// The result is used as the session's idle timeout. The rounding hides the time spent handling the request,
+/// which would otherwise make the timeout appear to change at every save.
 fn ms_until_expiry(expiry: OffsetDateTime) -> u64 {
     let remaining_ms = (expiry - OffsetDateTime::now_utc()).whole_milliseconds();
     u64::try_from(remaining_ms).unwrap_or_default().div_ceil(1_000).max(1).saturating_mul(1_000)

@@ -21,15 +21,17 @@ const BASELINE_IDLE_TIMEOUT_FIELD: &str = "idle_timeout_ms";
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct SessionBaseline {
     pub(super) attributes: BTreeMap<String, Json>,
-    /// The stored form of each attribute that would not survive a round trip through `serde_json`. `Some` is
-    /// the original JSON document, and `None` marks a plain text value.
+    /// The original stored form of each attribute that parsing and serializing with `serde_json` would alter,
+    /// by attribute name. `Some` contains the original JSON text. `None` means that the attribute was stored
+    /// as plain text instead of JSON.
     original_encodings: BTreeMap<String, Option<String>>,
     pub(super) idle_timeout_ms: u64,
 }
 
 impl SessionBaseline {
-    /// Creates a baseline from a session's attributes. Omits attributes that contain raw bytes or are named
-    /// `BASELINE_KEY`, because another application wrote them.
+    /// Takes a snapshot of a loaded session's attributes, for a later save to compare against. Skips
+    /// attributes that contain raw bytes or use the reserved name `BASELINE_KEY`, because only another
+    /// application can have written them.
     pub(super) fn from_session(session: &Session) -> Self {
         let mut baseline = Self { idle_timeout_ms: session.idle_timeout_ms, ..Self::default() };
         for (name, value) in session.attributes.iter().filter(|(name, _)| *name != BASELINE_KEY) {
@@ -46,8 +48,9 @@ impl SessionBaseline {
         baseline
     }
 
-    /// Returns the baseline for a session that was just created from `data`. If the record had another
-    /// session ID before, `loaded` is the baseline that was loaded under that ID.
+    /// Returns a snapshot of a session that was just created with `attributes`, for the next save to compare
+    /// against. `loaded` is the snapshot of the session that the new one replaces, if any. It supplies the
+    /// original JSON text of unchanged values.
     pub(super) fn for_created_session(loaded: &Self, attributes: &RecordData, idle_timeout_ms: u64) -> Self {
         let original_encodings = loaded
             .unchanged_original_encodings(attributes)
@@ -57,8 +60,9 @@ impl SessionBaseline {
         Self { attributes, original_encodings, idle_timeout_ms }
     }
 
-    /// Returns the attributes that `data` leaves unchanged and that would not survive a round trip through
-    /// `serde_json`. Each item is (name, parsed value, original encoding).
+    /// Returns the original stored form of each attribute that has the same value in `data` as when it was
+    /// loaded. Includes only attributes that `serde_json` would serialize differently. Each item is (name,
+    /// parsed value, original JSON text or `None` for plain text).
     fn unchanged_original_encodings(
         &self,
         data: &RecordData,
@@ -69,7 +73,8 @@ impl SessionBaseline {
         })
     }
 
-    /// Stores this baseline in a record's data, under `BASELINE_KEY`.
+    /// Stores this snapshot of the loaded session in a `tower-sessions` record's `data`, under the reserved
+    /// key `BASELINE_KEY`. A later save reads it from there to find what the request changed.
     ///
     /// # Errors
     /// Fails if the application has stored a value of its own under that key.
@@ -87,8 +92,9 @@ impl SessionBaseline {
     }
 }
 
-/// Removes the embedded copy of the loaded session (the baseline) from a record's data, and returns it.
-/// Returns `None` if it is missing, for example because the application cleared the record.
+/// Removes and returns the snapshot of the loaded session (the baseline) that the store embedded in a
+/// `tower-sessions` record's `data`. Returns `None` if there is none, for example because the application
+/// cleared the record.
 pub(super) fn take_baseline(data: &mut RecordData) -> Option<SessionBaseline> {
     let Json::Object(mut baseline) = data.remove(BASELINE_KEY)? else { return None };
     let idle_timeout_ms =
@@ -99,9 +105,11 @@ pub(super) fn take_baseline(data: &mut RecordData) -> Option<SessionBaseline> {
     Some(SessionBaseline { attributes: data.into_iter().collect(), original_encodings, idle_timeout_ms })
 }
 
-/// Returns the changes that write all of `data` to a new session. Values that were loaded under a previous
-/// session ID and are unchanged keep their original encoding, even if `serde_json` could not parse them
-/// exactly.
+/// Returns the changes that write all of `data` to a new session.
+///
+/// `loaded` is the content of the session that the new one replaces, if any. A value that is unchanged from
+/// `loaded` is copied in its original stored form, because parsing and serializing it with `serde_json` could
+/// alter it.
 ///
 /// # Errors
 /// Fails if `data` contains the reserved key `BASELINE_KEY`.

@@ -4,8 +4,9 @@ use std::collections::HashMap;
 
 use serde_json::Value as Json;
 
-/// The reserved key under which a record's data carries a copy of the session as it was loaded (the
-/// baseline). This entry is never written to a node.
+/// The reserved key under which the store embeds a snapshot of the loaded session (the baseline) in a
+/// `tower-sessions` record. A save compares against the snapshot to find what changed. The snapshot is never
+/// sent to a node.
 pub(super) const BASELINE_KEY: &str = "sojourn.loaded";
 
 pub(super) type RecordData = HashMap<String, Json>;

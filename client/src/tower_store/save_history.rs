@@ -18,11 +18,12 @@ use tower_sessions::session::Record;
 
 use super::fingerprint::SessionFingerprint;
 
-/// The number of attribute names that one generation of the save history may contain before a new generation
-/// replaces it. The history keeps two generations, which take about 20 MB in total.
+/// The capacity of one cache generation, counted in attribute names. When the current generation exceeds it,
+/// the previous generation is dropped and a new one starts. The two generations take about 20 MB in total.
 const ATTRIBUTE_NAMES_PER_GENERATION_MAX: usize = 65_536;
 
-/// A bounded cache of the state that each `tower-sessions` record had at its last save.
+/// A bounded cache of the value hashes that each `tower-sessions` record had at its last save. If a request
+/// saves its record again, the store uses them to write only what has changed since.
 #[derive(Default)]
 pub(super) struct SaveHistory(Mutex<SaveHistoryGenerations>);
 
@@ -31,7 +32,8 @@ pub(super) struct SaveHistory(Mutex<SaveHistoryGenerations>);
 #[derive(Default)]
 struct SaveHistoryGenerations {
     current_generation: HashMap<usize, SaveHistoryEntry>,
-    /// The entries of the previous generation, which are dropped when `current_generation` fills up again.
+    /// Older cache entries, keyed by each record's memory address. They are all dropped when
+    /// `current_generation` fills up and replaces them.
     previous_generation: HashMap<usize, SaveHistoryEntry>,
     /// The size of `current_generation`: the number of attribute names in its entries, plus one for each
     /// entry.
@@ -39,15 +41,16 @@ struct SaveHistoryGenerations {
 }
 
 struct SaveHistoryEntry {
-    /// A value derived from the random seed of the record's hash map. It distinguishes the record from a
-    /// later one at the same memory address.
+    /// Identifies the `tower-sessions` record that this entry belongs to. Entries are keyed by memory
+    /// address, which a later record may reuse. That record's `HashMap` has a different random seed, from
+    /// which this value is derived.
     hasher_seed: u64,
     fingerprint: Arc<SessionFingerprint>,
 }
 
 impl SaveHistory {
-    /// Returns the value hashes from the record's last save, or `None` if no save of the record is
-    /// remembered.
+    /// Returns the hashes of the values that `record` had when it was last saved. Returns `None` if the cache
+    /// has no entry for the record.
     pub(super) fn last_saved_fingerprint(&self, record: &Record) -> Option<Arc<SessionFingerprint>> {
         let generations = self.0.lock();
         let address = record_address(record);
@@ -71,8 +74,8 @@ impl SaveHistory {
         }
     }
 
-    /// Forgets a record's last save. Called when a session is created from the record, because the copy of
-    /// the session that is embedded in the record is then up to date.
+    /// Removes the cache entry for `record`. Call this when a new session is created from the record. The
+    /// next save must then compare against the new session's content, instead of an earlier save.
     pub(super) fn remove(&self, record: &Record) {
         self.0.lock().remove(record_address(record));
     }
@@ -91,7 +94,8 @@ fn record_address(record: &Record) -> usize {
     std::ptr::from_ref(record).addr()
 }
 
-/// Returns a value that identifies the random seed of the record's hash map.
+/// Returns a value derived from the random seed of the record's `HashMap`. It tells apart two records that
+/// occupied the same memory address at different times.
 fn hasher_seed(record: &Record) -> u64 {
     record.data.hasher().hash_one(0)
 }
@@ -127,9 +131,16 @@ mod tests {
                 Some(&SessionFingerprint::new(&slot.data, 1))
             );
             slot.data.clear();
-            assert!(history.last_saved_fingerprint(&slot).is_some(), "cleared, it is the same record");
+            assert!(
+                history.last_saved_fingerprint(&slot).is_some(),
+                "a cleared record must keep its history"
+            );
             *slot = record_with_keys(2);
-            assert_eq!(history.last_saved_fingerprint(&slot), None, "another request's");
+            assert_eq!(
+                history.last_saved_fingerprint(&slot),
+                None,
+                "another request's record must not match"
+            );
         }
         assert_eq!(entry_count(&history), 1);
         history.remove(&slot);

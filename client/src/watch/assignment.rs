@@ -33,12 +33,12 @@ impl Watch {
         }
     }
 
-    /// Returns the partition whose replicas should serve the feed for `partition`. That is normally
+    /// Returns the partition whose replicas should stream the events of `partition`. That is normally
     /// `partition` itself.
     ///
-    /// When watching a single session, a replica of that session also serves the global partition, which
-    /// carries logouts by principal. Such a node knows the session's principal, so it can report the logouts
-    /// that affect the session.
+    /// The exception is a watch on a single session, which always uses the session's partition. Logouts of a
+    /// whole user are stored in a separate, global partition. Only a replica of the session knows the
+    /// session's user, and can therefore report which of those logouts affect the session.
     fn partition_for_node_selection(&self, partition: u32) -> u32 {
         if self.request_template.session_id.is_empty() {
             return partition;

@@ -31,8 +31,8 @@ impl<'c> WatchCall<'c> {
         Self { client, request, resume_cursor: WatchCursor::default(), timeout_ms }
     }
 
-    /// Limits the feed to the sessions of one principal (a user or machine). If a node does not know a
-    /// session's principal, it reports that session's events regardless of this filter.
+    /// Limits the feed to the sessions of one principal (a user or machine). The feed can still include
+    /// sessions of others, because a node also reports every session whose principal it does not know.
     pub fn principal(mut self, principal: &str) -> Self {
         principal.clone_into(&mut self.request.principal);
         self
@@ -57,8 +57,8 @@ impl<'c> WatchCall<'c> {
         self
     }
 
-    /// Limits the feed to revocations, global logouts and reports of missed events. Nodes that run older
-    /// releases ignore this filter.
+    /// Limits the feed to events that revoke sessions (single revocations and global logouts), and to events
+    /// that report a gap in the feed. Nodes that run older releases ignore this filter.
     pub fn revocations_only(mut self) -> Self {
         self.request.revocations_only = true;
         self

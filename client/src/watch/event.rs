@@ -11,7 +11,7 @@ use crate::model::{Auth, Session, Value};
 /// One event in the change feed. The `Debug` output shows no names or values.
 #[derive(Clone, PartialEq)]
 pub struct WatchEvent {
-    /// The partition that the event belongs to.
+    /// The partition (shard) that stores the record that this event is about.
     pub partition: u32,
     /// A hash that identifies the session in all of its events. It cannot be used as a session ID. It is all
     /// zeros for `LoggedOut` and `Missed` events, which do not concern a single session.
@@ -21,8 +21,8 @@ pub struct WatchEvent {
     /// The user or machine that is logged in to the session. `None` if the session is anonymous, or if the
     /// node does not know its principal.
     pub principal: Option<String>,
-    /// True if `principal` is `None` because the node does not know it, so the session is not necessarily
-    /// anonymous.
+    /// True if the node does not know who is logged in to the session. `principal` is then `None`, even
+    /// though the session may have a login.
     pub principal_unknown: bool,
     /// When the event happened, in milliseconds since the Unix epoch. `None` for `Missed` events, and for
     /// writes that changed only counters or sets.
@@ -45,8 +45,8 @@ pub enum WatchKind {
     Changed(Changed),
     /// The session's ID was rotated.
     Rotated {
-        /// True if the old ID was invalidated immediately, without a grace period. This is always the case at
-        /// a login.
+        /// True if the old session ID became invalid immediately, instead of staying valid for a grace
+        /// period. Always true for a rotation at login.
         without_grace: bool,
         /// The changes that were applied atomically with the rotation.
         changed: Changed,
@@ -54,19 +54,20 @@ pub enum WatchKind {
     /// A request used an old session ID after a rotation had invalidated it. The cause is either a delayed
     /// request or a stolen ID. Reported at most once per minute for each session and node.
     Replayed,
-    /// A principal was logged out globally, which permanently revokes its earlier sessions. If the event has
-    /// no principal, the whole namespace was logged out.
+    /// A user or machine (the event's principal) was logged out everywhere, which permanently revokes its
+    /// existing sessions. If the event has no principal, every session in the namespace was revoked.
     LoggedOut {
-        /// The change feed key of the one session that was exempted from the logout, if any.
+        /// The one session that the logout left active, if any. The value is the hash that identifies the
+        /// session in events (`WatchEvent::key`).
         kept: Option<[u8; 16]>,
     },
-    /// The session was permanently revoked, either directly or by a logout that was addressed to its
-    /// principal.
+    /// The session was permanently revoked, either by its ID or through the session list of its user.
     Revoked {
         /// The reason that was given for the revocation, such as `logout`.
         reason: String,
-        /// The session's last state, if the subscription requested it and the node still has it. For a
-        /// session revoked through its principal, the state comes with the later `Expired` event instead.
+        /// The session's state before the revocation, if the subscription requested it and the node still has
+        /// it. Always `None` if the session was revoked through the session list of its user. The later
+        /// `Expired` event then carries the state.
         final_state: Option<Session>,
     },
     /// The session expired.

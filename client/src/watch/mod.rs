@@ -39,12 +39,14 @@ pub struct Watch {
     request_template: pb::WatchRequest,
     /// All partitions that this subscription covers.
     watched_partitions: BTreeSet<u32>,
-    /// The latest feed position received for each partition, from which a new stream resumes. It may be ahead
-    /// of `delivered_cursors`, because it also covers the events in `buffered_messages`.
+    /// For each partition, the latest change feed position received from a node. A reopened stream resumes
+    /// from here. The position can be ahead of what the caller has seen, because some events may still be in
+    /// `buffered_messages`.
     received_cursors: BTreeMap<u32, Bytes>,
     /// For each partition, the feed position after the last event that was returned to the caller.
     delivered_cursors: BTreeMap<u32, Bytes>,
-    /// The partitions whose subscription a node has confirmed by sending a first cursor.
+    /// The partitions for which the subscription has started. A node acknowledges the start by sending the
+    /// partition's first feed position.
     confirmed_partitions: BTreeSet<u32>,
     node_streams: SelectAll<BoxStream<'static, NodeStreamEvent>>,
     /// The partitions that have no open stream. They are resubscribed at `resubscribe_at`.
@@ -108,8 +110,9 @@ impl Watch {
         Ok(())
     }
 
-    /// Opens streams for the partitions that have none, once `resubscribe_at` has passed. Then waits for one
-    /// message or failure from a stream, or until the next attempt to resubscribe.
+    /// Waits for the next message or failure from any node's stream, and handles it. First reopens missing
+    /// streams if their retry time (`resubscribe_at`) has come. Returns without an event if that time arrives
+    /// during the wait.
     async fn process_next_stream_event(&mut self) -> Result<(), Error> {
         if !self.partitions_without_stream.is_empty() && runtime::now() >= self.resubscribe_at {
             self.open_missing_streams();

@@ -54,7 +54,8 @@ pub(super) fn serialize_to_fields<T: Serialize>(data: &T) -> Result<Map<String, 
     }
 }
 
-/// Extends `changes` with the writes and removals that turn `before` into `after`.
+/// Compares the attribute maps `before` and `after`. Adds a write to `changes` for each new or modified
+/// attribute, and a removal for each attribute that is missing from `after`.
 pub(super) fn append_field_changes(
     mut changes: Changes,
     before: &Map<String, Json>,

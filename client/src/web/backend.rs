@@ -11,7 +11,8 @@ use crate::model::{CausalToken, Changes, Created, Read, Rotated, Updated};
 /// The revocation reason for a session that was replaced, because a different user logged in from the same
 /// browser.
 const REVOCATION_REASON_REPLACED: &str = "replaced";
-/// The revocation reason for a new session whose ID was never sent to the browser.
+/// The revocation reason for a new session that is discarded because its login failed, before its ID was sent
+/// to the browser.
 const REVOCATION_REASON_UNUSED: &str = "unused";
 const REVOCATION_REASON_LOGOUT: &str = "logout";
 
@@ -25,21 +26,23 @@ pub(super) enum SessionLookupResult {
     Invalid(InvalidSessionReason),
 }
 
-/// The reason why a cookie's session ID is not valid. If a request has several invalid cookies, the reason
-/// that is declared last in this enum takes precedence.
+/// The reason why a cookie's session ID is not valid. The variants are in ascending order of precedence,
+/// which selects one reason when a request has several invalid cookies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum InvalidSessionReason {
     /// The session is unknown or has expired.
     NotFound,
     /// The session was revoked, or its ID was rotated, before the request was sent.
     EndedBeforeRequest,
-    /// The session was revoked or its ID was rotated recently, possibly after the request was sent.
+    /// The session was revoked, or its ID was rotated, so recently that the ID may still have been valid when
+    /// the browser sent the request.
     EndedRecently,
     /// The session ID was just replaced, and the new ID may not have reached the browser yet.
     IdJustReplaced,
 }
 
-/// Applies a `WriteLevel` to a request builder. Fields that are `None` follow the namespace's policy.
+/// Sets the consistency level and durability from a `WriteLevel` on a request builder. A setting that is
+/// `None` is left to the namespace's policy.
 macro_rules! at_level {
     ($call:expr, $level:expr) => {{
         let (mut call, level): (_, WriteLevel) = ($call, $level);
@@ -53,7 +56,7 @@ macro_rules! at_level {
     }};
 }
 
-/// Performs the web layer's session operations, using one client and one `SessionConfig`.
+/// Loads, saves, rotates and revokes sessions for the HTTP middleware, by sending requests to the cluster.
 #[derive(Clone)]
 pub(super) struct SessionBackend {
     pub(super) client: Client,
@@ -151,9 +154,9 @@ impl SessionBackend {
         Ok(LiveSession { id, causal_token, session, is_id_replaced: false })
     }
 
-    /// Applies `changes` to a session that this request has read, and extends its idle timeout. The write
-    /// carries the cookie's causal token, so that a replica that has not received the session waits for it
-    /// instead of reporting it as unknown.
+    /// Applies `changes` to the session in `cookie`, and restarts its idle timeout. The write carries the
+    /// cookie's causal token. A replica that has not received the session yet therefore waits for it, instead
+    /// of reporting it as unknown.
     pub(super) async fn update_session(
         &self,
         cookie: &CookiePayload,
@@ -164,8 +167,8 @@ impl SessionBackend {
         Ok(token)
     }
 
-    /// Extends a session's idle timeout. Gives up after `token_wait_ms`, because the user's next HTTP request
-    /// will try again.
+    /// Restarts a session's idle timeout. The request has only a short timeout (`token_wait_ms`), because a
+    /// failure is harmless: the user's next HTTP request tries again.
     pub(super) async fn touch_session(&self, cookie: &CookiePayload) -> Result<(), Error> {
         let call = self.client.touch(&self.config.namespace, &cookie.session_id).after(&cookie.causal_token);
         call.timeout_ms(self.config.token_wait_ms).await.map(drop)
@@ -179,8 +182,9 @@ impl SessionBackend {
         }
     }
 
-    /// Revokes the session of a further cookie that the browser sent under the same name, if that session is
-    /// live. A session that cannot be read is skipped, because this request was not using it.
+    /// Revokes the session in `cookie` if it is live. A logout calls this for each extra session cookie that
+    /// the browser sent. If the session cannot be read, it is skipped without an error, because this request
+    /// was not using it.
     pub(super) async fn log_out_if_live(&self, cookie: &CookiePayload) -> Result<(), Error> {
         match self.look_up_session(cookie).await {
             Ok(SessionLookupResult::Live(_)) => self.log_out(cookie).await,
@@ -212,8 +216,9 @@ impl SessionBackend {
             .await
     }
 
-    /// Creates a session for a login. If `old` is set, also revokes that session, which belongs to the
-    /// previous user. Returns the new session only once `old` has ended.
+    /// Creates a new session for a user who is logging in. `old` is the session of a different user who was
+    /// logged in from the same browser, if any. That session is revoked, and the login fails if the
+    /// revocation fails.
     pub(super) async fn create_login_session(
         &self,
         old: Option<&CookiePayload>,
@@ -243,8 +248,8 @@ impl SessionBackend {
     }
 }
 
-/// Returns true if a read that failed while waiting for a causal token's writes might succeed without the
-/// token.
+/// Returns true if a failed read is worth repeating without its causal token. The token makes the node wait
+/// for the user's earlier writes, and that wait may have caused `error`.
 fn may_succeed_without_causal_token(error: &Error) -> bool {
     matches!(error, Error::NotYet(_) | Error::DeadlineExceeded) || error.is_retryable()
 }

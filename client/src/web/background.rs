@@ -70,8 +70,8 @@ impl BackgroundWriteRunner {
     }
 }
 
-/// Waits until the HTTP request drops the receiver of the write's result, and then sleeps for
-/// `WRITE_TIMEOUT_AFTER_CANCEL`.
+/// Completes `WRITE_TIMEOUT_AFTER_CANCEL` after the HTTP request that waits for a write is canceled. It
+/// detects the cancellation when the receiver of `result_tx` is dropped.
 async fn timeout_after_cancel<T>(result_tx: &mut oneshot::Sender<T>) {
     result_tx.closed().await;
     tokio::time::sleep(WRITE_TIMEOUT_AFTER_CANCEL).await;

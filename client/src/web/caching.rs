@@ -37,12 +37,13 @@ pub(super) fn mark_response_private(headers: &mut HeaderMap, default_directive: 
     }
 }
 
-/// Returns true if a `Cache-Control` directive can let a shared cache store the response, so that the caller
-/// must remove it.
+/// Returns true if a `Cache-Control` directive could let a shared cache store the response. The caller
+/// removes such directives, and then adds a plain `private`.
 ///
-/// This includes `private`, because `private="field"` protects only the listed fields. The caller then adds a
-/// plain `private`. That makes `must-revalidate` harmless, which allows sharing only without `private`. The
-/// caller cannot rely on `no-store` instead, because `must-understand` overrides it.
+/// - `private` itself counts, because `private="field"` protects only the listed fields.
+/// - `must-revalidate` does not count, because it has no such effect once `private` is present.
+///
+/// Adding `no-store` instead of `private` would not be safe, because `must-understand` overrides `no-store`.
 fn allows_shared_caching(directive: &[u8]) -> bool {
     let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default().trim_ascii();
     ["public", "s-maxage", "private"].iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))

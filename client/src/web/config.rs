@@ -21,11 +21,12 @@ pub struct WriteLevel {
 /// replaced during the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnEnded {
-    /// Replace the response with an empty one, so that the client learns that nothing was saved. The status
-    /// is 401 after a logout or expiry, and 409 if a login rotated the session ID.
+    /// Replace the handler's response with an empty error response, so that the browser learns that nothing
+    /// was saved. The status is 401 after a logout or expiry, and 409 if a login rotated the session ID.
     #[default]
     Refuse,
-    /// Send the response unchanged, with [`NotSaved`](super::NotSaved) in its extensions.
+    /// Send the handler's response unchanged, and add a [`NotSaved`](super::NotSaved) extension to report
+    /// that the session changes were not saved.
     PassOn,
 }
 
@@ -42,21 +43,22 @@ pub struct SessionConfig {
     /// The absolute timeout (maximum lifetime), in milliseconds, at least 1. Default: the value in the
     /// namespace's policy, or else the node's.
     pub absolute_timeout_ms: Option<u64>,
-    /// The percentage of the idle timeout that must pass after the last recorded activity before a read-only
-    /// request extends the timeout. Requests that write always extend it. Must be 1 to 90. Default: 10, so a
-    /// session stays valid for at least 90% of its idle timeout after its last read.
+    /// How long a session must be idle before a read-only request restarts its idle timeout, as a percentage
+    /// of that timeout. This avoids a write for every read. Requests that write always restart the timeout.
+    /// Must be 1 to 90. Default: 10, so a session stays valid for at least 90% of its idle timeout after its
+    /// last read.
     pub touch_after_percent: u8,
     /// How long a read waits for the user's earlier writes to reach the local region, in milliseconds. The
     /// causal token in the cookie identifies those writes. After this wait, the request uses the state that
     /// the region has. If the region does not have the session at all, the read fails. Must be 1 to 60,000.
     /// Default: 500.
     pub token_wait_ms: u32,
-    /// How long after an ID rotation the layer assumes that the new ID may not have reached the browser yet,
-    /// in milliseconds. At most 600,000. Default: 60,000.
+    /// The grace period after a session ID changes, in milliseconds. During it, the browser may still send
+    /// requests with the old ID. At most 600,000. Default: 60,000.
     ///
-    /// During this period, requests with the old ID never change the cookie. After a periodic rotation
-    /// (`rotate_after_ms`), they are served normally. After a login, they can neither read nor write the
-    /// session: see [`WebSession::log_in`](super::WebSession::log_in).
+    /// Such requests never change the cookie. If the ID changed through periodic rotation
+    /// (`rotate_after_ms`), they are served normally. If it changed through a login, they can neither read
+    /// nor write the session: see [`WebSession::log_in`](super::WebSession::log_in).
     pub rotation_grace_ms: u32,
     /// Enables periodic ID rotation. Once a session ID is this many milliseconds old, the next request that
     /// uses the session rotates it. Must be greater than `rotation_grace_ms`. A browser that misses the

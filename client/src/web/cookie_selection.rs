@@ -14,7 +14,8 @@ pub(super) enum CookieSelection {
         /// True if the selected cookie was signed or encrypted with a key other than the newest, so it should
         /// be reissued.
         uses_old_key: bool,
-        /// The request's other cookies whose sessions may also be live.
+        /// The other session cookies that the browser sent (same name, but a different domain or path),
+        /// excluding those known to be invalid.
         other_cookies: Vec<CookiePayload>,
     },
     /// None of the cookies contains the ID of a live session.
@@ -22,11 +23,11 @@ pub(super) enum CookieSelection {
 }
 
 impl SessionBackend {
-    /// Selects the first cookie whose session is live. If a session cannot be read, its cookie is skipped,
-    /// but the session is not assumed to have ended.
+    /// Looks up the session of each cookie in order, and selects the first cookie whose session is live. If a
+    /// lookup fails, continues with the next cookie, and treats the skipped session as possibly live.
     ///
     /// # Errors
-    /// Fails if no session is known to be live and at least one could not be read.
+    /// Fails if no session is known to be live and at least one lookup failed.
     pub(super) async fn select_cookie(&self, cookies: Vec<RequestCookie>) -> Result<CookieSelection, Error> {
         let mut reason = InvalidSessionReason::NotFound;
         let mut failure = None;

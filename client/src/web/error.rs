@@ -84,10 +84,11 @@ impl IntoResponse for WebError {
 pub enum NotSaved {
     /// The session was revoked or expired during the request.
     Ended,
-    /// The request used a session ID that a login had just replaced.
+    /// The request's session ID was no longer valid, because a login in another request had just replaced it.
     Superseded,
-    /// The write failed. It may still have been applied, unless the [`WebError`] shows that it was rejected.
+    /// Saving the session failed. The write may still have been applied, unless the accompanying [`WebError`]
+    /// shows that a node rejected it.
     Unwritten,
-    /// The logout was not confirmed, so the session may stay valid until it expires.
+    /// The logout failed, or too few replicas confirmed it. The session may stay valid until it expires.
     NotLoggedOut,
 }

@@ -10,8 +10,8 @@ use axum::serve::Listener;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// The maximum delay before a browser's disconnect is reported to the HTTP server, while a request awaits its
-/// response.
+/// The longest time for which a browser's disconnect is hidden from the HTTP server, so that the handler of a
+/// pending request can finish.
 const DISCONNECT_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// A listener for [`axum::serve`](axum::serve()) that lets a handler finish, for up to 10 seconds, after the
@@ -104,8 +104,9 @@ impl<I: AsyncRead + Unpin> AsyncRead for HalfCloseStream<I> {
 }
 
 impl<I> HalfCloseStream<I> {
-    /// Marks the pending request as answered once a socket write completes, and wakes the reader so that it
-    /// reports any deferred disconnect. Returns `written` unchanged.
+    /// Clears `has_pending_request` once a write to the socket completes, because the server has then started
+    /// its response. Also wakes the reading task, so that it reports any disconnect that was held back.
+    /// Returns `written` unchanged.
     fn mark_answered_if_written(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if written.is_ready() {
             self.has_pending_request = false;

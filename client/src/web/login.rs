@@ -31,8 +31,8 @@ impl RequestSession {
         }
     }
 
-    /// Records that the handler has used the session, which keeps the response out of shared caches. Fails if
-    /// the handler has already returned.
+    /// Checks that a login or logout is still allowed, and fails if the handler has already returned. Also
+    /// marks the session as used by the handler, which keeps the response out of shared HTTP caches.
     fn begin_login_or_logout(&self) -> Result<(), WebError> {
         let mut state = self.state();
         state.is_used_by_handler = true;

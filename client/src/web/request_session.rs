@@ -67,9 +67,10 @@ impl RequestSession {
         self.load_while_locked().await.map(drop)
     }
 
-    /// Loads the session if it is not loaded yet. The caller must hold `operation_lock`.
+    /// Loads the session if it is not loaded yet. The caller must hold `load_and_write_lock`.
     ///
-    /// Returns true if this load found that the session ended recently, possibly after the request was sent.
+    /// Returns true if the cookie's session has ended so recently that it may still have been valid when the
+    /// browser sent this request. Returns false in all other cases.
     pub(super) async fn load_while_locked(&self) -> Result<bool, WebError> {
         let Some(cookies) = self.state().cookies_to_look_up() else { return Ok(false) };
         let selection = self.backend.select_cookie(cookies).await?;
@@ -96,7 +97,7 @@ impl RequestSession {
         Ok(false)
     }
 
-    /// Writes the changes that are buffered so far.
+    /// Writes the handler's buffered session changes to a node now.
     pub(super) async fn save(&self) -> Result<(), WebError> {
         let _operation_guard = self.operation_lock.lock().await;
         self.save_while_locked().await
@@ -229,9 +230,9 @@ impl RequestSession {
         }
     }
 
-    /// Returns `outcome` unchanged. If the write was applied but too few replicas confirmed it, first
-    /// switches this request to the new session ID. The browser needs that ID, because the old one may
-    /// already be invalid.
+    /// Switches this request to the new session ID if a create or rotation was applied, but too few replicas
+    /// confirmed it (`Error::Partial`). The browser needs the new ID despite the error, because the old one
+    /// may already be invalid. Always returns `outcome` unchanged.
     pub(super) async fn use_new_id_on_partial_success<T>(
         &self,
         outcome: Result<T, Error>,
@@ -253,8 +254,9 @@ impl RequestSession {
         outcome
     }
 
-    /// Records that the session ended or that its ID was replaced during the request, and returns the
-    /// matching error. The session is not created again, because that would undo a logout.
+    /// Handles a write that failed because the session has ended or its ID was replaced. Updates the
+    /// request's session state, and returns the error for the handler. No new session is created, because
+    /// that would undo a logout.
     fn handle_session_gone(&self, error: &Error) -> WebError {
         let mut state = self.state();
         if self.backend.was_id_just_replaced(error) {

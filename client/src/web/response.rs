@@ -9,8 +9,8 @@ use super::cookie::{build_cookie_removal_header, build_set_cookie_header};
 use super::error::{NotSaved, WebError};
 use super::state::{CookieChange, RequestSessionState};
 
-/// Applies the session's outcome to the handler's response: reports a failed save, sets or removes the
-/// cookie, and adds caching headers.
+/// Updates the handler's response from the request's session state. Reports a failed save, sets or removes
+/// the cookie, and adds caching headers.
 pub(super) fn finalize_response<B: Default>(
     config: &SessionConfig,
     state: &RequestSessionState,
@@ -40,8 +40,11 @@ pub(super) fn finalize_response<B: Default>(
     response
 }
 
-/// Reports that session changes were not saved. Replaces a non-error response with an empty error response,
-/// unless `OnEnded::PassOn` applies. Always adds the cause to the response's extensions.
+/// Updates the HTTP response to report that session changes were not saved, and adds the cause to its
+/// extensions.
+///
+/// A non-error response is replaced with an empty error response. With `OnEnded::PassOn`, the response is
+/// kept if the cause is an ended session or a replaced ID.
 fn report_save_failure<B: Default>(
     on_ended: OnEnded,
     not_saved: NotSaved,

@@ -13,8 +13,9 @@ pub(super) struct LiveSession {
     pub(super) id: SessionId,
     pub(super) causal_token: CausalToken,
     pub(super) session: Session,
-    /// True if another request has rotated `id`, which stays valid only for a grace period. This request must
-    /// then not overwrite the new cookie that the other request's response carries.
+    /// True if another HTTP request has already given this session a new ID, so `id` is valid only for a
+    /// grace period. This request must then not set the cookie, which would overwrite the new ID in the
+    /// browser.
     pub(super) is_id_replaced: bool,
 }
 
@@ -47,9 +48,11 @@ pub(super) enum CookieChange {
 
 pub(super) struct RequestSessionState {
     pub(super) status: SessionStatus,
-    /// The request's other cookies with the same name, whose sessions may also be live. The response can
-    /// remove only the cookie for the application's own domain and path, which may be one of these instead of
-    /// the selected cookie.
+    /// The session cookies that the browser sent in addition to the selected one, and whose sessions may also
+    /// be live. They have the same name but a different domain or path.
+    ///
+    /// While there are any, an ended session's cookie is not removed. The server cannot tell which cookie a
+    /// removal would affect, and it might be one of these.
     pub(super) other_cookies: Vec<CookiePayload>,
     /// The buffered changes that have not been written yet.
     pub(super) pending_changes: Changes,
@@ -127,8 +130,9 @@ impl RequestSessionState {
         session.attributes
     }
 
-    /// Returns the session ID and causal token to store in the cookie. Returns `None` if there is no session,
-    /// or if the request has several cookies and none has been selected yet.
+    /// Returns the session ID and causal token to store in the response's cookie. Returns `None` if the
+    /// request has no session. Also returns `None` if it has several session cookies that have not been
+    /// looked up yet.
     pub(super) fn cookie_payload(&self) -> Option<CookiePayload> {
         match &self.status {
             SessionStatus::NotLoaded(cookies) => match &cookies[..] {
@@ -140,7 +144,8 @@ impl RequestSessionState {
         }
     }
 
-    /// Switches this request to a session that has a new ID, and makes the response set the cookie.
+    /// Makes `live`, a session that was just created or given a new ID, this request's session. The response
+    /// then sets the cookie to that ID.
     pub(super) fn switch_to_session(&mut self, live: LiveSession) {
         (self.status, self.cookie_change) = (SessionStatus::Live(Box::new(live)), CookieChange::Set);
     }

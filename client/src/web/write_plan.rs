@@ -23,10 +23,12 @@ pub(super) enum LoginPlan {
     /// Keep the current session, and rotate its ID.
     RotateSession {
         current_cookie: CookiePayload,
-        /// The login and the request's buffered changes.
+        /// The changes to write together with the new session ID: the login itself, and the handler's unsaved
+        /// changes.
         login_changes: Changes,
-        /// The login and the session's entire content. Used to create a separate session if a concurrent
-        /// request rotates the ID first.
+        /// The content for a separate new session: the login, plus a copy of everything in the current
+        /// session. It is used only if the rotation fails because a concurrent request has rotated the ID
+        /// first.
         fallback_session_changes: Box<Changes>,
     },
 }
@@ -55,7 +57,8 @@ impl RequestSessionState {
         !self.pending_changes.is_empty() || matches!(&self.status, SessionStatus::Live(live) if is_due(live))
     }
 
-    /// Takes the buffered changes, and returns the write that saves them. `now_ms` is the cluster's time.
+    /// Decides which write saves the session, and moves the handler's unsaved changes into it. `now_ms` is
+    /// the cluster's time, in milliseconds since the Unix epoch.
     pub(super) fn take_save_action(
         &mut self,
         config: &SessionConfig,
@@ -88,8 +91,9 @@ impl RequestSessionState {
         }
     }
 
-    /// Takes the buffered changes, and decides how to write the login. If the current session belongs to
-    /// another user, it is replaced instead of reused.
+    /// Decides whether a login rotates the current session's ID or creates a new session. A new session is
+    /// created if there is none, or if the current one belongs to another user. Moves the handler's unsaved
+    /// changes into the returned plan.
     pub(super) fn plan_login(&mut self, auth: Auth, device: &str) -> LoginPlan {
         let pending = std::mem::take(&mut self.pending_changes);
         let with_login = |changes: Changes| changes.auth(auth.clone()).device(device);
@@ -127,7 +131,8 @@ impl LiveSession {
         !self.is_id_replaced && after_ms.is_some_and(|after_ms| age_ms >= after_ms)
     }
 
-    /// Returns true if `touch_after_percent` of the idle timeout has passed since the last recorded activity.
+    /// Returns true if it is time to restart the session's idle timeout. That is the case once the session
+    /// has been idle for `touch_after_percent` percent of that timeout.
     fn is_touch_due(&self, touch_after_percent: u8, now_ms: u64) -> bool {
         let idle_ms = now_ms.saturating_sub(self.session.last_seen_ms);
         let threshold_ms = self.session.idle_timeout_ms.saturating_mul(touch_after_percent.into()) / 100;

@@ -43,7 +43,7 @@ async fn fails_over_to_next_node_then_to_another_region() {
     let (cluster, client, id) = start().await;
     cluster.kill("eu-1");
     assert_eq!(client.get("shop", &id).await.unwrap().session.text("k"), Some("v"));
-    assert!(!cluster.received_requests("eu-2").is_empty(), "the own region comes first");
+    assert!(!cluster.received_requests("eu-2").is_empty(), "the client's own region must be tried first");
     assert!(cluster.received_requests("us-1").is_empty());
     cluster.kill("eu-2");
     assert_eq!(client.get("shop", &id).await.unwrap().session.text("k"), Some("v"));
@@ -65,7 +65,10 @@ async fn retries_in_remote_region_when_isolated_region_lacks_session() {
     cluster.kill("us-1");
     for _ in 0..2 {
         let unknown = client.get("shop", &id).await;
-        assert!(matches!(unknown, Err(Error::NotYet(_))), "nobody can say that it is gone: {unknown:?}");
+        assert!(
+            matches!(unknown, Err(Error::NotYet(_))),
+            "the session must not be reported as not found: {unknown:?}"
+        );
     }
 }
 
@@ -78,7 +81,7 @@ async fn backs_off_from_failed_node() {
         client.get("shop", &id).await.unwrap();
     }
     let request_count = cluster.received_requests("eu-1").len() - before;
-    assert!(request_count <= 3, "asked {request_count} times in spite of its errors");
+    assert!(request_count <= 3, "the failing node received {request_count} requests");
 }
 
 #[tokio::test]
@@ -110,7 +113,11 @@ async fn retries_write_with_lost_response_on_same_node_with_same_idempotency_key
             && update_idempotency_keys(&cluster, "us-1").is_empty()
     );
     client.update("shop", &id, Changes::new().add("visits", 1)).await.unwrap();
-    assert_ne!(update_idempotency_keys(&cluster, "eu-1")[2], keys[0], "another write has another key");
+    assert_ne!(
+        update_idempotency_keys(&cluster, "eu-1")[2],
+        keys[0],
+        "each write must have its own idempotency key"
+    );
 }
 
 #[tokio::test]
@@ -138,7 +145,11 @@ async fn does_not_retry_possibly_applied_write_on_restarted_node() {
     cluster.set_behavior("eu-1", Behavior::BreakStreamThenRestart);
     let update = client.update("shop", &id, Changes::new().add("visits", 1)).await;
     assert!(matches!(update, Err(Error::Unavailable(_))), "{update:?}");
-    assert_eq!(update_idempotency_keys(&cluster, "eu-1").len(), 1, "it knows no idempotency key of before");
+    assert_eq!(
+        update_idempotency_keys(&cluster, "eu-1").len(),
+        1,
+        "the write must not be retried on a restarted node"
+    );
     client.update("shop", &id, Changes::new().add("visits", 1)).await.unwrap();
     assert_eq!(client.get("shop", &id).await.unwrap().session.counter("visits"), 2);
 }
@@ -148,8 +159,8 @@ async fn rejected_retry_does_not_hide_possibly_applied_write() {
     let (cluster, client, id) = start().await;
     cluster.set_behavior("eu-1", Behavior::BreakStreamThenNotReady);
     let update = client.update("shop", &id, Changes::new().add("visits", 1)).await.unwrap_err();
-    assert!(update_idempotency_keys(&cluster, "eu-1").len() > 1, "it was tried again");
-    assert_ne!(update.reason(), "NOT_READY", "which would say that nothing was changed");
+    assert!(update_idempotency_keys(&cluster, "eu-1").len() > 1, "the write must be retried");
+    assert_ne!(update.reason(), "NOT_READY", "the error must not imply that the write was not applied");
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ async fn concurrent_requests_share_streams_and_get_matching_responses() {
     let node_state = cluster.node_state("eu-1");
     assert_eq!(node_state.streams_opened_total.load(Ordering::SeqCst), 2, "streams_per_node");
     let messages = node_state.messages_received.load(Ordering::SeqCst);
-    assert!(messages < 200, "1000 calls must be packed together, not sent in {messages} messages");
+    assert!(messages < 200, "1,000 requests must be batched, not sent in {messages} messages");
 }
 
 #[tokio::test]
@@ -53,7 +53,7 @@ async fn timed_out_requests_release_their_in_flight_slots() {
         assert!(matches!(timed_out, Err(Error::DeadlineExceeded)), "{timed_out:?}");
     }
     cluster.set_behavior("eu-1", Behavior::Normal);
-    assert!(client.get("shop", &id).await.is_ok(), "ten lost calls must not use up two places");
+    assert!(client.get("shop", &id).await.is_ok(), "timed-out requests must release their in-flight slots");
 }
 
 #[tokio::test]
@@ -79,5 +79,5 @@ async fn dropping_last_client_clone_closes_streams() {
     clone.create("shop").await.unwrap();
     assert!(cluster.open_streams() > 0);
     drop(clone);
-    eventually("all streams closed", || cluster.open_streams() == 0).await;
+    eventually("all streams are closed", || cluster.open_streams() == 0).await;
 }

@@ -38,7 +38,11 @@ async fn serves_cached_read_until_max_age() {
     let other = cluster.connect(cluster.config("eu-1")).await.unwrap();
     assert_eq!(read_theme(&client, &id).await.as_deref(), Some("dark"));
     other.update("shop", &id, Changes::new().set("theme", "light")).await.unwrap();
-    assert_eq!(read_theme(&client, &id).await.as_deref(), Some("dark"), "late, as was asked for");
+    assert_eq!(
+        read_theme(&client, &id).await.as_deref(),
+        Some("dark"),
+        "the cache must serve the stale value, as configured"
+    );
     assert_eq!(get_request_count(&cluster), 1);
     tokio::time::pause();
     tokio::time::advance(Duration::from_millis(5_001)).await;
@@ -64,8 +68,11 @@ async fn logout_by_another_client_leaves_cache_stale_until_next_write() {
     other.revoke("shop", &id, "logout").await.unwrap();
     assert_eq!(read_theme(&client, &id).await.as_deref(), Some("dark"));
     let written = client.update("shop", &id, Changes::new().set("theme", "light")).await;
-    assert!(matches!(written, Err(Error::Revoked(_))), "no write is answered from a cache");
-    assert!(matches!(client.get("shop", &id).await, Err(Error::Revoked(_))), "and it is known now");
+    assert!(matches!(written, Err(Error::Revoked(_))), "a write must bypass the cache");
+    assert!(
+        matches!(client.get("shop", &id).await, Err(Error::Revoked(_))),
+        "the rejected write must invalidate the cached session"
+    );
 }
 
 #[tokio::test]
@@ -78,9 +85,9 @@ async fn quorum_read_or_newer_token_bypasses_cache() {
     client.get("shop", &id).after(&newer).await.unwrap();
     assert_eq!(get_request_count(&cluster), 3);
     client.get("shop", &id).after(&newer).await.unwrap();
-    assert_eq!(get_request_count(&cluster), 3, "it has been seen by now");
+    assert_eq!(get_request_count(&cluster), 3, "a read with an already seen token must hit the cache");
     client.get("other", &id).await.unwrap();
-    assert_eq!(get_request_count(&cluster), 4, "another namespace is another session");
+    assert_eq!(get_request_count(&cluster), 4, "the same ID in another namespace must miss the cache");
 }
 
 #[tokio::test]

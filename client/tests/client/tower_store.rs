@@ -59,7 +59,7 @@ async fn save_never_resurrects_deleted_session() {
     assert!(store.save(&record).await.is_err());
     assert!(store.load(&record.id).await.unwrap().is_none());
     let never_created = Record { id: Id::default(), ..record };
-    assert!(store.save(&never_created).await.is_err(), "save inserts nothing");
+    assert!(store.save(&never_created).await.is_err(), "save must not create a session");
 }
 
 #[tokio::test]
@@ -86,7 +86,7 @@ async fn supports_tower_session_lifecycle() {
     session.save().await.unwrap();
     let after = session.id().unwrap();
     assert_ne!(before, after);
-    assert!(store.load(&before).await.unwrap().is_none(), "the old id is worth nothing");
+    assert!(store.load(&before).await.unwrap().is_none(), "the old ID must be invalid");
 
     let session = Session::new(Some(after), store.clone().into(), expiry);
     assert_eq!(session.get::<String>("user").await.unwrap().as_deref(), Some("ada"));

@@ -9,7 +9,7 @@ use crate::support::Cluster;
 async fn creates_updates_touches_and_revokes_session() {
     let cluster = Cluster::start(&[("eu", "eu-1")]);
     let client = cluster.connect(cluster.config("eu-1")).await.unwrap();
-    assert_eq!(client.region(), "eu", "learned from the node");
+    assert_eq!(client.region(), "eu", "the client must learn its region from the node");
     let created = client.create("shop").changes(Changes::new().set("theme", "dark")).await.unwrap();
     assert_eq!(created.session.text("theme"), Some("dark"));
 

@@ -81,15 +81,18 @@ fn every_code_block_is_covered_by_a_check() {
                 "js" | "python" => {
                     assert!(
                         block.is_run_in_ci,
-                        "{place}: write `played` behind the language, and the gate runs it"
+                        "{place}: add `played` after the language so that CI runs the block"
                     );
                 }
                 "" | "text" => {
                     let is_command =
                         |line: &str| PROGRAMS.iter().any(|it| line.starts_with(&format!("{it} ")));
-                    assert!(!block.text.lines().any(is_command), "{place}: write ```sh, and it is checked");
+                    assert!(
+                        !block.text.lines().any(is_command),
+                        "{place}: mark the block as ```sh so that it is checked"
+                    );
                 }
-                language => panic!("{place}: nothing checks {language:?}"),
+                language => panic!("{place}: no check exists for {language:?} blocks"),
             }
         }
     }
@@ -131,7 +134,7 @@ fn every_command_is_covered_by_a_check() {
         let is_checked = command.is_run_in_ci || known.copied().any(|known| known == program);
         assert!(
             is_checked,
-            "{}: nothing checks `{program}`; write ```sh played, and the gate runs it, or add it to SYSTEM_PROGRAMS",
+            "{}: `{program}` is unchecked; mark the block ```sh played to run it in CI, or add it to SYSTEM_PROGRAMS",
             command.location
         );
     }
@@ -150,14 +153,14 @@ fn check_cargo_targets_exist(words: &[String], location: &str) {
         let named = format!("name = \"{}\"", pair[1]);
         assert!(
             manifests.iter().any(|manifest| manifest.contains(&named)),
-            "{location}: there is no {pair:?}"
+            "{location}: {pair:?} does not exist"
         );
     }
     for pair in words.windows(2).filter(|pair| pair[0] == "--test") {
         let has_test = |package| exists_in_repo(&Path::new(package).join("tests").join(&pair[1]));
         assert!(
             ["client", "client/cli", "node", "sim-tests"].into_iter().any(has_test),
-            "{location}: there is no {pair:?}"
+            "{location}: {pair:?} does not exist"
         );
     }
 }

@@ -29,12 +29,12 @@ pub enum ConfigError {
         /// A description of the allowed values.
         allowed: String,
     },
-    /// A section of the file, such as `[engine]`, failed the validation of the subsystem that it configures.
+    /// A section of the configuration file, such as `[engine]`, has invalid settings.
     #[error("{section}: {detail}")]
     Section {
         /// The name of the section, such as `engine`.
         section: &'static str,
-        /// The subsystem's description of what is invalid.
+        /// A description of what is invalid in the section.
         detail: String,
     },
     /// Another `ConfigError`, together with the path of the file in which it occurred.

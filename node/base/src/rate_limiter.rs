@@ -47,15 +47,15 @@ impl RateLimiter {
     }
 }
 
-/// Returns the time at which the leaky bucket will have drained if `events` more events are added at `now`,
-/// in nanoseconds.
+/// Returns when the rate limiter's leaky bucket will be empty, after adding `events` events to it at `now`.
+/// The result is in nanoseconds of the monotonic clock.
 fn drain_time_after_events_ns(empty_at_ns: u64, now: Duration, per_second: u32, events: u64) -> u64 {
     let interval_ns = NANOSECONDS_PER_SECOND / u64::from(per_second.max(1));
     empty_at_ns.max(to_nanoseconds(now)).saturating_add(interval_ns.saturating_mul(events))
 }
 
-/// Returns the time at which the leaky bucket will have drained if it is completely full at `now`, in
-/// nanoseconds.
+/// Returns the time `burst_s` seconds after `now`, in nanoseconds. The rate limiter admits an event only if
+/// its leaky bucket would still drain by that time.
 fn full_bucket_drain_time_ns(now: Duration, burst_s: u64) -> u64 {
     to_nanoseconds(now).saturating_add(burst_s * NANOSECONDS_PER_SECOND)
 }

@@ -74,8 +74,9 @@ fn parse_settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
 }
 
 impl Setting {
-    /// Converts a string value such as `"30m"` to the unit in the key's name (`ms` or `bytes`). Returns
-    /// `None` if the value is not a string or the key has no unit.
+    /// Parses this setting's string value, such as `"30m"` or `"2GiB"`, into milliseconds or bytes, depending
+    /// on whether the key's name contains `ms` or `bytes`. Returns `None` if the value is not a string or the
+    /// name contains neither.
     fn parse_quantity(&self) -> Result<Option<u64>, String> {
         let Some(text) = &self.string_value else { return Ok(None) };
         let has_unit = |unit| self.key.split('_').any(|word| word == unit);
@@ -102,8 +103,8 @@ fn error_offset(error: &toml::de::Error) -> usize {
     error.span().map_or(0, |span| span.start)
 }
 
-/// Builds a one-line error for the byte `offset` in `text`. It omits the parser's source excerpt, which could
-/// contain a secret.
+/// Builds a one-line parse error with the number of the line that contains byte `offset` of `text`. The error
+/// does not quote that line, because it could contain a secret.
 fn malformed_error_at(text: &str, offset: usize, detail: &str) -> ConfigError {
     let line = text.get(..offset).map_or(1, |before| 1 + before.matches('\n').count());
     ConfigError::Malformed { line, detail: detail.replace('\n', " ") }

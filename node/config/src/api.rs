@@ -27,7 +27,7 @@ pub struct ApiConfig {
     /// The target size of a message on a `Pipeline` stream, which batches several responses, in bytes. The
     /// last response added may take the message over this size. Default: 64 KiB.
     pub pipeline_message_bytes: usize,
-    /// The maximum number of requests that may be waiting concurrently on this node. Further requests are
+    /// The maximum number of requests that may be in flight concurrently on this node. Further requests are
     /// rejected. Default: 65,536.
     pub calls_max: usize,
     /// The maximum number of session IDs in one `BatchGet` request. Default: 256.
@@ -42,8 +42,8 @@ pub struct ApiConfig {
     pub feed_message_bytes: usize,
     /// How often a change feed scans for expired sessions, in milliseconds. Default: 5,000.
     pub feed_expiry_interval_ms: u64,
-    /// How often a change feed sends the client its resume position (cursor) if the position has advanced
-    /// without an event, in milliseconds. Default: 10,000.
+    /// How often a change feed that has no events to send updates the client's resume position (cursor), in
+    /// milliseconds. The update is sent only if the position has advanced. Default: 10,000.
     pub feed_cursor_interval_ms: u64,
     /// How long a graceful shutdown waits for in-flight requests to finish and for peers to receive the
     /// latest writes, in milliseconds. Default: 5,000.
@@ -62,8 +62,8 @@ pub struct ApiConfig {
     /// The clients that may introspect and revoke tokens over HTTP. Maps each client name to its password
     /// file.
     pub token_clients: BTreeMap<String, PathBuf>,
-    /// Whether `/metrics` and the console require a login. If so, `/metrics` is limited to the
-    /// `token_clients` that have the `operate` role. Default: `false`.
+    /// Whether `/metrics` and the web console require a login. If so, only clients that are listed in
+    /// `token_clients` and have the `operate` role may read `/metrics`. Default: `false`.
     pub metrics_need_login: bool,
     /// The signing algorithm for access tokens. Default: `EdDSA`.
     pub token_algorithm: TokenAlgorithm,

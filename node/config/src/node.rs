@@ -125,8 +125,8 @@ fn default_weight() -> u32 {
     1
 }
 
-/// Returns the default for `bootstrap_wait_ms`. It is twice the interval at which members retry contacting an
-/// unreachable bootstrap node, so that an existing cluster reaches the node before it creates a new one.
+/// Returns the default for `bootstrap_wait_ms`. The members of an existing cluster retry an unreachable node
+/// twice within this time, so they can contact it before it mistakenly creates a second cluster.
 fn default_bootstrap_wait_ms() -> u64 {
     2_000
 }
@@ -158,8 +158,8 @@ impl NodeConfig {
         self.bootstrap || self.founder.as_ref() == Some(&self.name)
     }
 
-    /// Returns how long this node waits for an existing cluster before it creates one even though most of its
-    /// `seeds` have not responded. `None` means that it waits indefinitely.
+    /// Returns how long this node waits for its seed nodes to respond before it creates a new cluster anyway.
+    /// `None` means that it waits indefinitely.
     #[must_use]
     pub fn bootstrap_wait(&self) -> Option<Duration> {
         let has_others = self.seeds.iter().any(|seed| seed != self.advertised_address());

@@ -22,8 +22,8 @@ impl Config {
         password_files_by_user("api.token_clients", &self.api.token_clients)
     }
 
-    /// Returns a map with the web console's password file, whose user name is the empty string. The map is
-    /// empty if no file is configured.
+    /// Returns the web console's password file as a map from user name to file. The console has no user
+    /// names, so the only key is the empty string. The map is empty if no file is configured.
     pub fn console_password_files(&self) -> BTreeMap<String, PasswordFile> {
         default_user_password_file("api.console_password_file", &self.api.console_password_file)
     }

@@ -45,10 +45,10 @@ pub struct RedisConfig {
 pub struct PrefixConfig {
     /// The key prefix to which this entry applies.
     pub starts_with: String,
-    /// The logout rule, which decides whether a deleted key can be written again.
+    /// Whether a key with this prefix can be written again after it was deleted, for example by a logout.
     pub after_delete: Option<AfterDelete>,
-    /// Whether the values are JSON objects whose top-level fields are merged individually after concurrent
-    /// writes.
+    /// Whether the values of these keys are JSON objects. If so, concurrent writes are merged for each
+    /// top-level field separately.
     pub json: Option<bool>,
     /// The session field that contains the user name. Use dots for a field that is nested in JSON or in a
     /// serialized Java object. An empty string means that there is no such field.
@@ -58,14 +58,16 @@ pub struct PrefixConfig {
     pub listed: bool,
 }
 
-/// The logout rule, which decides whether a key can be written again after it was deleted or has expired.
+/// The rule that decides whether a deleted Redis key can be written again. The docs call it the logout rule,
+/// because it keeps a late write from restoring a session after a logout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AfterDelete {
     /// A write always recreates the key, as in Redis.
     #[default]
     Always,
-    /// A write recreates the key, unless the writer read the key before it was deleted.
+    /// A write recreates the deleted key, unless the writing connection last read the key before the delete.
+    /// Such a write contains stale data, and is discarded.
     IfSeenAbsent,
     /// A write never recreates the key. This suits libraries that generate a new key for every session.
     Never,

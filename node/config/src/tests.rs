@@ -114,7 +114,11 @@ fn nodes_can_share_config_except_name_and_region() {
     let founder = Config::parse(&shared).unwrap().node;
     assert_eq!(founder.advertised_address(), "eu-1.eu.example:7001");
     assert!(founder.is_bootstrap_node());
-    assert_eq!(founder.bootstrap_wait(), None, "it never founds a cluster without the others' word");
+    assert_eq!(
+        founder.bootstrap_wait(),
+        None,
+        "the node must never bootstrap without its peers' confirmation"
+    );
     let other =
         shared.replace("name = \"eu-1\"", "name = \"us-1\"").replace("region = \"eu\"", "region = \"us\"");
     let other = Config::parse(&other).unwrap().node;

@@ -111,8 +111,8 @@ pub fn build_certified_key(
     })
 }
 
-/// Calls `parse` with the label and DER bytes of each PEM block, and collects the values that it returns.
-/// Fails if it returns none, with an error that names `kind`.
+/// Calls `parse` with the label and DER bytes of each PEM block, and collects the values that it returns. If
+/// no block yields a value, fails with an error that names the expected `kind` of block.
 fn parse_blocks<T>(
     text: &str,
     kind: &'static str,

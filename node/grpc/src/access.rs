@@ -8,18 +8,18 @@ use tonic::Status;
 
 use super::status::Failure;
 
-/// A gRPC request message that must be authorized against the client's grants before the request service runs
-/// it.
+/// A gRPC request that may run only after a check of the client's access rights (grants).
 pub(super) trait RequiresGrant {
-    /// Authorizes this request for `caller`, and returns the permit that the service requires.
+    /// Checks that `caller` may send this request. Returns a permit, which proves to the request service that
+    /// the request was authorized.
     ///
     /// # Errors
-    /// Fails if the client has no grant for the request, or exceeds its rate limit.
+    /// Fails if the client lacks the required access right, or exceeds its rate limit.
     fn permit(&self, caller: &Caller) -> Result<Permit<'static>, Failure>;
 }
 
-/// Wraps `messages` so that the stream ends with `NOT_GRANTED` when the client loses the grant behind
-/// `permit`. No message is sent after that.
+/// Wraps the response stream `messages` so that it ends with a `NOT_GRANTED` error as soon as the client
+/// loses the access right that `permit` was issued for.
 pub(super) fn end_stream_when_grant_removed<T>(
     messages: impl Stream<Item = Result<T, Status>>,
     permit: Permit<'static>,
@@ -75,9 +75,9 @@ with_role! {
     "/sojourn.export.v1.ExportService/Import": export::v1::ImportRequest;
 }
 
-/// Implements `RequiresGrant` for requests that name no namespace. Any client with a grant may send such a
-/// request. If the response lists namespaces, [`FilterNamespacesByGrants`] removes those that the client may
-/// not see.
+/// Implements `RequiresGrant` for request types that have no namespace field. These requests require no
+/// particular role, so every client that has some grant may send them. If the response lists namespaces,
+/// [`FilterNamespacesByGrants`] removes those that the client may not see.
 macro_rules! without_role {
     ($($method:literal: $request:ty;)*) => {$(
         impl RequiresGrant for $request {

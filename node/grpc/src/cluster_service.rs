@@ -49,7 +49,7 @@ pub(super) struct ClusterServiceImpl {
 }
 
 impl ClusterServiceImpl {
-    /// Creates the service. `WatchLayout` streams end when `stopping` is canceled.
+    /// Creates the service. `WatchLayout` streams end when `shutdown_token` is canceled.
     #[must_use]
     pub(super) fn new(
         handler: Arc<RequestHandler>,

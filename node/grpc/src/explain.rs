@@ -90,9 +90,12 @@ impl ExplainServiceImpl {
 }
 
 impl RequestHandler {
-    /// Returns whether a session is live, expired or revoked, taking its principal's logouts and its
-    /// namespace's policy into account. If the session was revoked through its principal or namespace,
-    /// returns that revocation too, as an entry for the write history.
+    /// Returns whether a session is live, expired or revoked, taking its user's logouts and its namespace's
+    /// policy into account.
+    ///
+    /// A logout of a user or a namespace is not stored in the session's own record. If such a logout revoked
+    /// the session, the second value describes it, so that the caller can add it to the session's write
+    /// history.
     async fn effective_liveness(
         &self,
         target: SessionTarget,
@@ -154,8 +157,11 @@ impl RequestHandler {
         responses
     }
 
-    /// Reconstructs a session's write history from three sources: the merged state in `session`, the cached
-    /// state from just before the session ended, and the superseded writes in this node's replication log.
+    /// Lists the known writes to a session, sorted by time. The writes are collected from three sources:
+    ///
+    /// - The session's current state, `session`.
+    /// - If the session has ended, its cached state from just before it ended.
+    /// - This node's replication log, which also contains writes that were later overwritten.
     async fn reconstruct_write_history(&self, target: SessionTarget, session: &Session) -> Vec<KnownWrite> {
         let decode = |state: &Bytes| Session::decode(state, &self.coordinator.decode_limits).ok();
         let before = self.coordinator.engine.final_state(&target.key).as_ref().and_then(decode);
@@ -172,8 +178,8 @@ impl RequestHandler {
         writes
     }
 
-    /// Decides which error to report if no replica has the session. The session is reported as not found only
-    /// if enough replicas responded.
+    /// Chooses the error to report if none of the `responses` contains the session. The error is "not found"
+    /// only if enough replicas responded to rule out that the session exists.
     fn classify_lookup_miss(
         &self,
         target: SessionTarget,
@@ -192,7 +198,7 @@ impl RequestHandler {
         poll.outcome_so_far()
     }
 
-    /// Merges the states that the replicas returned. Fails if no replica has the session.
+    /// Merges the replicas' copies of a session into one. Fails if no replica returned a copy.
     fn merge_replica_states(
         &self,
         responses: &[(ReplicaId, ReplicaFetchResult)],

@@ -23,8 +23,8 @@ use super::convert::{self, DecodedRequest};
 /// Handles requests on behalf of all gRPC services, using the node components that they share.
 pub(super) struct RequestHandler {
     pub(super) request_service: Arc<Service>,
-    /// Runs operations on this node's replicas. It bypasses access control, so it is used directly only for
-    /// status, metrics, and requests that `request_service` has already admitted.
+    /// Reads and writes sessions without checking access rights. The gRPC services use it directly only for
+    /// status, for metrics, and for requests that `request_service` has already authorized.
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) replication: Arc<Replication>,
     pub(super) message_bytes_max: usize,
@@ -35,10 +35,11 @@ pub(super) struct RequestHandler {
     pub(super) access_control: Arc<AccessControl>,
 }
 
-/// The result of a request's first, synchronous attempt.
+/// The result of trying to complete a request synchronously, without waiting for the disk or for other nodes.
 #[allow(clippy::large_enum_variant, reason = "it is matched at once, and a box would cost an allocation")]
 pub(super) enum FirstAttemptOutcome<R> {
-    /// A read that completed from memory, as encoded by the caller's `encode_read` function.
+    /// The request was a read that was served from memory. Contains the value that the `encode_read` callback
+    /// of `start_request` returned.
     CompletedRead(R),
     Completed(Reply),
     MustWait(PendingRequest),
@@ -75,8 +76,8 @@ impl RequestHandler {
         self.trace_sampler.request_span(method.name(), traceparent, &self.coordinator.env.rng)
     }
 
-    /// Decodes a request and attempts it synchronously. `encode_read` encodes the result of a read that
-    /// completes from memory.
+    /// Decodes a request and tries to complete it without waiting. If it must wait, the caller passes it to
+    /// `finish_request`. `encode_read` encodes the result of a read that is served from memory.
     pub(super) fn start_request<R>(
         &self,
         permit: &Permit<'_>,

@@ -19,8 +19,9 @@ const DISK_HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Creates the gRPC health service, and spawns a task that keeps the reported status and the `serving` flag
 /// up to date.
 ///
-/// The node as a whole (the empty service name) and the session service are healthy only if the node is
-/// ready, can write to its disk, and has caught up with its peers.
+/// The node is reported as healthy only if it is ready, can write to its disk, and has caught up with its
+/// peers. The same status is reported for the session service and for the empty service name, which stands
+/// for the whole server.
 pub(super) fn start_health_service(
     handler: &RequestHandler,
     serving: &Arc<Readiness>,

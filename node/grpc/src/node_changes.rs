@@ -10,13 +10,14 @@ use sojourn_proto::cluster::v1 as pb;
 use super::cluster_service::{ClusterServiceImpl, encode_member};
 use super::status::{Failure, Reason};
 
-/// The time that is reserved at the end of a request's timeout, so that the client receives an error before
-/// it times out. The same duration limits the wait for this node to apply a committed membership change.
+/// How long before the client's timeout the node stops waiting for a membership change, so that its error
+/// response still arrives in time. It is also the longest that the node waits to apply a committed change
+/// locally.
 const RESPONSE_TIME_MARGIN: Duration = Duration::from_millis(500);
 
 impl ClusterServiceImpl {
-    /// Returns the effects of draining, returning, removing or reweighting nodes, such as partition moves,
-    /// without applying the change.
+    /// Performs a dry run of a request to drain, reactivate, remove or reweight nodes. Returns what the
+    /// change would do, such as which partitions would move.
     pub(super) fn preview_node_change(
         &self,
         request: &pb::NodeChange,
@@ -47,8 +48,8 @@ impl ClusterServiceImpl {
         })
     }
 
-    /// Proposes the requested change through Raft, and returns the updated nodes. `timeout` is the client's
-    /// request timeout.
+    /// Drains, reactivates, removes or reweights nodes by proposing the change through Raft, and returns the
+    /// updated nodes. `timeout` is the client's request timeout.
     pub(super) async fn change_nodes(
         &self,
         request: &pb::NodeChange,

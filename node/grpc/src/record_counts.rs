@@ -11,10 +11,10 @@ use sojourn_storage::store::Store;
 use super::handler::RequestHandler;
 use super::status::Failure;
 
-/// The maximum number of records that are scanned for one record count or session estimate.
+/// The maximum number of records that one call to `count_records` or `estimate_live_sessions` scans.
 const RECORDS_SCANNED_PER_COUNT_MAX: usize = 4_096;
 
-/// The number of records that are read from the engine in one batch.
+/// The number of records to read from the storage engine in one batch while counting.
 const RECORDS_PER_SCAN_BATCH: usize = 256;
 
 /// The time budget for counting the node's live sessions. It keeps status requests fast even when the node is
@@ -24,8 +24,8 @@ const SESSION_COUNT_TIME_BUDGET: Duration = Duration::from_millis(50);
 /// The record counts from scanning all or part of a partition.
 #[derive(Debug, Default)]
 pub(super) struct RecordCounts {
-    /// The number of live records in each namespace. In the global partition, the records are principals and
-    /// policies.
+    /// The number of live sessions in each namespace. For the global partition, which stores no sessions, it
+    /// counts the user (principal) and policy records instead.
     pub(super) live_by_namespace: BTreeMap<String, u64>,
     /// The number of records in each namespace that are not live, such as expired and revoked sessions.
     pub(super) ended_by_namespace: BTreeMap<String, u64>,

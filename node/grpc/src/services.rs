@@ -60,12 +60,13 @@ pub struct ApiParts<'a> {
     pub counters: Arc<Counters>,
     /// The flag that says whether the node accepts requests. The API only reads it.
     pub readiness: Arc<Readiness>,
-    /// The flag in which the health service reports whether the node is ready, has caught up with its peers
-    /// and can write to its disk.
+    /// The node's health check result, which the gRPC health service keeps up to date. It is true while the
+    /// node is ready, has caught up with its peers and can write to its disk.
     pub serving: Arc<Readiness>,
     /// The signals that close streams during shutdown.
     pub endings: StreamShutdown,
-    /// The secret for [`sojourn_model::session::Key::global`], derived from the cluster key.
+    /// The secret with which [`sojourn_model::session::Key::global`] derives the storage keys of records that
+    /// every node stores, such as policies. The secret is derived from the cluster key.
     pub key_secret: [u8; 32],
     /// The keys that are used to hash session IDs.
     pub id_keys: IdKeys,
@@ -98,7 +99,8 @@ pub struct Api {
 }
 
 impl Api {
-    /// Builds the coordinator and the request service, and the handler that all gRPC services share.
+    /// Creates the node's gRPC API from `parts`, including the request handler that all of its services
+    /// share.
     #[must_use]
     pub fn new(parts: ApiParts<'_>) -> Self {
         let lookups = LookupService::new(
@@ -257,8 +259,8 @@ impl Api {
     }
 }
 
-/// Returns which key encrypts the disk, according to the configuration. The configuration is reliable,
-/// because a node does not start if it has the wrong disk key.
+/// Returns which kind of key encrypts the node's disk, according to the configured key files. The disk need
+/// not be checked, because a node with the wrong key does not start.
 fn disk_key_kind(keys: &KeyFiles) -> DiskKey {
     let is_set = |file: &Path| !file.as_os_str().is_empty();
     match (is_set(&keys.disk_key_file), is_set(&keys.previous_disk_key_file)) {

@@ -13,20 +13,24 @@ use tonic::Status;
 
 use super::status::{Failure, Reason};
 
-/// How long a stream may go without being polled before it is closed as stalled. It is long enough for a
-/// person who pages through events. A stream that produces no messages is not polled either, so idle streams
-/// need keepalive messages.
+/// How long a client may stop reading a response stream before the node closes the stream. It is long enough
+/// for a person who pages through events.
+///
+/// Reading is detected by counting polls. A stream with nothing to send is not polled, so it must send
+/// keepalive messages to avoid this timeout.
 const READER_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A stream that is shared between its reader and the task that detects a stall.
+/// A response stream that is shared with a watchdog task, which drops the stream if the client stops reading
+/// it.
 struct StallMonitoredStream<T> {
     /// The underlying stream, or `None` once it has been dropped because the reader stalled.
     messages: Mutex<Option<BoxStream<'static, Result<T, Status>>>>,
     poll_count: AtomicU64,
 }
 
-/// Wraps `messages` so that the stream and its resources are dropped if the reader stalls. If the reader
-/// resumes later, it receives one error and then the stream ends.
+/// Wraps the response stream `messages` so that it is dropped, freeing its resources, if the client stops
+/// reading for `READER_STALL_TIMEOUT`. If the client resumes later, it receives one error and then the stream
+/// ends.
 pub(super) fn with_stall_timeout<T: Send + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
     spawn: &dyn Spawn,
@@ -89,7 +93,7 @@ mod tests {
             tokio::time::sleep(READER_STALL_TIMEOUT / 2).await;
             assert_eq!(reader.next().await.unwrap().unwrap(), 1);
         }
-        assert_eq!(slots.available_permits(), 0, "who reads slowly keeps it");
+        assert_eq!(slots.available_permits(), 0, "a slow reader must keep its slot");
         tokio::time::sleep(3 * READER_STALL_TIMEOUT).await;
         assert_eq!(slots.available_permits(), 1);
         assert!(reader.next().await.unwrap().unwrap_err().message().contains("read nothing"));

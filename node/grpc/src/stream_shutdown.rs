@@ -12,19 +12,19 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 /// How long a stream must be idle before a node that is shutting down closes it.
 ///
-/// A client that receives `NOT_READY` backs off for longer than this (`retry_after_ms`), and the requests
-/// that it sent earlier arrive within this time. Closing the stream therefore does not race with a request in
-/// transit.
+/// The delay ensures that no request is in transit when the stream closes. Requests that the client has
+/// already sent arrive within this time. The client sends no new ones, because the node's `NOT_READY` error
+/// makes it back off for longer than this (`retry_after_ms`).
 const SHUTDOWN_IDLE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The shutdown signals that all request streams of a node share.
 #[derive(Clone, Debug, Default)]
 pub struct StreamShutdown {
-    /// Canceled in the first phase of shutdown. New requests are rejected, and each stream closes after a
-    /// short idle period.
+    /// The signal for the first phase of shutdown. Once this token is canceled, new requests are rejected,
+    /// and each stream closes after a short idle period.
     pub stopping: CancellationToken,
-    /// Canceled in the second phase of shutdown. Each stream closes as soon as it has responded to all
-    /// accepted requests.
+    /// The signal for the second phase of shutdown. Once this token is canceled, each stream closes as soon
+    /// as it has responded to all accepted requests.
     pub closing: CancellationToken,
     open_stream_tracker: TaskTracker,
 }
@@ -56,8 +56,8 @@ pub(super) struct ShutdownListener {
 }
 
 impl ShutdownListener {
-    /// Restarts the idle time after which the stream closes during shutdown. Call this whenever a request
-    /// arrives.
+    /// Restarts the idle timer, which closes an inactive stream while the node is shutting down. Call this
+    /// whenever a request arrives.
     pub(super) fn reset_idle_timer(&mut self) {
         self.idle_timer = None;
     }

@@ -21,8 +21,8 @@ use super::token_service::TokenServiceImpl;
 
 /// The reason that is recorded when a session is revoked through `/revoke`.
 const TOKEN_REVOCATION_REASON: &str = "token_revoked";
-/// The maximum number of namespaces that are searched for a refresh token's session, if the revocation
-/// request names no namespace.
+/// The maximum number of namespaces to search for the session to revoke, when a revocation request gives a
+/// refresh token but no namespace.
 const SEARCHED_NAMESPACES_MAX: usize = 64;
 
 /// The name and password with which an HTTP client authenticates.
@@ -47,12 +47,12 @@ pub struct TokenEndpoints {
 pub enum TokenEndpointError {
     /// Authentication failed: the credentials are missing, the client is unknown, or the password is wrong.
     Stranger,
-    /// The client has no grant for the request.
+    /// The client is not authorized to make this request.
     NotGranted,
     /// The request has an invalid field, such as a malformed namespace name.
     Invalid,
-    /// The request must name a namespace. The refresh token's session was not found, but not every namespace
-    /// could be searched.
+    /// The client must repeat its revocation request with a namespace. The request named none, and a partial
+    /// search of the namespaces did not find the token's session.
     NamespaceRequired,
     /// The request cannot be completed at the moment, and can be retried.
     Failed(Failure),
@@ -137,8 +137,8 @@ impl TokenEndpoints {
         }
     }
 
-    /// Searches for a session in the namespaces that the client may write to, and revokes it. The search is
-    /// needed because a session ID does not identify its namespace.
+    /// Revokes the session with the ID `id` when its namespace is not known. Searches for the session in the
+    /// namespaces that the client may write to.
     async fn find_and_revoke_session(&self, caller: &Caller, id: &str) -> Result<(), TokenEndpointError> {
         let (mut namespaces, is_complete) = caller.granted_namespaces(Role::App);
         if !is_complete {
@@ -213,8 +213,9 @@ impl TokenEndpoints {
         self.token_issuer.verify(token, self.handler.coordinator.env.clock.wall_ms())
     }
 
-    /// Authenticates an HTTP client at the address `from`. `candidates` are the possible decodings of the
-    /// credentials that it sent, and one correct candidate is enough.
+    /// Checks the name and password of the HTTP client that connected from the address `from`. The
+    /// credentials that it sent may decode in more than one way, so `candidates` lists each decoding.
+    /// Authentication succeeds if any candidate is correct.
     pub async fn authenticate(
         &self,
         from: SocketAddr,

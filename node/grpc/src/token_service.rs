@@ -86,8 +86,8 @@ impl TokenServiceImpl {
         self.run_operation_and_sign_token(permit, &mint, SessionOperation::Rotate(rotate), timeout).await
     }
 
-    /// Runs a read or rotate operation on the session, and then signs an access token for the session's
-    /// login.
+    /// Reads the session or rotates its ID, as `operation` specifies, and then signs an access token for the
+    /// session's logged-in user.
     async fn run_operation_and_sign_token(
         &self,
         permit: &Permit<'_>,
@@ -179,8 +179,8 @@ impl TokenServiceImpl {
     }
 }
 
-/// Returns the key and certificate to which the requested token must be bound, if any. Each item contains the
-/// name of the request field, the member name in the token's `cnf` claim, and the thumbprint.
+/// Returns the thumbprints of the client key and certificate to which the request wants its access token
+/// bound, if any. Each item is (request field name, key in the token's `cnf` claim, thumbprint).
 fn token_bindings(request: &pb::MintRequest) -> impl Iterator<Item = (&'static str, &'static str, &String)> {
     let all = [
         ("key_thumbprint", "jkt", &request.key_thumbprint),
@@ -206,8 +206,8 @@ fn validate_mint_request(request: &pb::MintRequest) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Implements `TokenService`. Each generated method authorizes the request, parses its timeout, and then
-/// awaits the expression that the macro call gives for that method.
+/// Generates the `TokenService` implementation from a list of RPC methods and their handlers. Each generated
+/// method authorizes the request, parses its timeout, and runs the handler.
 macro_rules! unary {
     ($($method:ident: $request:ident -> $response:ident by |$self:ident, $permit:ident, $message:ident, $timeout:ident| $call:expr;)*) => {
         #[tonic::async_trait]

@@ -54,9 +54,9 @@ pub(super) async fn announce_until_committed(
     }
 }
 
-/// Waits up to [`ZONE_ANNOUNCEMENT_RETRY_INTERVAL`] for this node's availability zone to appear in the
-/// committed membership, and returns whether it did. The leader omits the zone as long as any member runs a
-/// release without zone support.
+/// Waits up to [`ZONE_ANNOUNCEMENT_RETRY_INTERVAL`] for Raft to commit this node's availability zone, and
+/// returns whether it was committed. The leader does not commit zones while any member runs a release that
+/// does not support them.
 async fn wait_for_zone_commit(core: &MembershipCore) -> bool {
     let mut view = core.membership_watch.clone();
     let committed = view.wait_for(|view| {

@@ -9,8 +9,8 @@ use sojourn_model::session::rename::FOREIGN_REPLICA_MIN;
 
 use super::{Node, NodeState};
 
-/// The highest replica ID that the cluster assigns to a node. Higher IDs are reserved to identify writers in
-/// other clusters.
+/// The highest replica ID that the cluster assigns to a node. Higher IDs are reserved for writes that came
+/// from another cluster.
 pub const REPLICA_ID_MAX: u16 = FOREIGN_REPLICA_MIN - 1;
 
 /// A node that requests to join the cluster.
@@ -29,12 +29,13 @@ pub struct JoinCandidate {
     pub zone: String,
     /// The random 16-byte ID of the node's data directory, in hexadecimal.
     pub store_id: String,
-    /// Whether to keep the partition weight that the cluster has stored for this node, instead of using
-    /// `weight`.
+    /// Whether a rejoining node keeps the weight (its share of the partitions) that the cluster has stored,
+    /// and `weight` is ignored.
     ///
-    /// The node sets this flag if its configured weight has not changed since it last reported that weight. A
-    /// restart then does not undo a weight that an operator has set at runtime.
-    /// [`Change::with_resolved_weight`] clears the flag before the change is written to the Raft log.
+    /// A node sets this flag if its configured weight has not changed since it last reported it, so that a
+    /// restart does not undo a weight that an operator has set at runtime.
+    /// [`Change::with_stored_weight_if_requested`] clears the flag before the change is written to the Raft
+    /// log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_weight: bool,
 }
@@ -80,8 +81,8 @@ pub enum Change {
         /// [`Refusal::NotAllowed`].
         state: NodeState,
     },
-    /// Reports, during rebalancing, that a node has received the data of all partitions that it will store
-    /// afterward. The report is ignored if the target assignment has changed since version `layout_version`.
+    /// Reports that a node has finished copying the data of the partitions that a rebalancing assigns to it.
+    /// The report is ignored if `layout_version` is no longer the version of the newest partition assignment.
     Synced {
         /// The node that has received the data of its new partitions.
         replica: ReplicaId,
@@ -91,9 +92,11 @@ pub enum Change {
 }
 
 impl Change {
-    /// Returns the change in the form that is written to the Raft log. If the change is a join with
-    /// `keeps_weight` set, the node's stored weight is copied into the change and the flag is cleared. Older
-    /// releases do not know the flag, and would otherwise apply the change differently.
+    /// Returns a copy of this change that is ready to be written to the Raft log.
+    ///
+    /// If a join asks to keep the node's existing weight (`keeps_weight`), the copy contains that weight from
+    /// `nodes`, and the flag is cleared. Older releases do not know the flag, so they would otherwise apply
+    /// the change differently.
     #[must_use]
     pub fn with_resolved_weight(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
         let Self::Join(candidate) = self else { return self.clone() };

@@ -51,8 +51,9 @@ impl Membership {
         mismatches.filter_map(|(replica, peer_key)| Some((self.nodes.get(replica)?, *peer_key)))
     }
 
-    /// Returns an error if `local_replica` is still joining, and its cluster key differs from the majority's
-    /// key. Such a node must not be assigned partitions, because it could not find any session.
+    /// Returns an error if the local node is still joining, and its cluster key (shared secret) differs from
+    /// the key of most active nodes. Such a node must not be assigned partitions, because sessions are stored
+    /// under hashes that depend on that key.
     pub(super) fn wrong_key_error_if_joining(
         &self,
         local_replica: ReplicaId,
@@ -122,14 +123,22 @@ mod tests {
             clusters(&[(Active, Some(2)), (Active, Some(1)), (Active, Some(1))]),
             Some(fingerprint(1))
         );
-        assert_eq!(clusters(&[(Active, Some(1)), (Active, Some(2))]), None, "nobody can tell");
+        assert_eq!(
+            clusters(&[(Active, Some(1)), (Active, Some(2))]),
+            None,
+            "a tie must not determine a cluster key"
+        );
         assert_eq!(
             clusters(&[(Active, Some(2)), (Active, None), (Active, None)]),
             None,
-            "most have not told"
+            "no key must be chosen until a majority has reported one"
         );
         let newcomers = [(Active, Some(1)), (Joining, Some(2)), (Joining, Some(2))];
-        assert_eq!(clusters(&newcomers), Some(fingerprint(1)), "newcomers have no say");
+        assert_eq!(
+            clusters(&newcomers),
+            Some(fingerprint(1)),
+            "joining nodes must not count toward the majority"
+        );
     }
 
     #[test]
@@ -143,7 +152,7 @@ mod tests {
         assert_eq!(others, [3, 4]);
         assert!(
             seen.wrong_key_error_if_joining(ReplicaId(3), "f").is_none(),
-            "it is part of the layout already"
+            "a node already in the layout must not be rejected"
         );
         assert!(matches!(
             seen.wrong_key_error_if_joining(ReplicaId(4), "f"),

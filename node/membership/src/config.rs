@@ -25,9 +25,8 @@ pub struct LocalNode {
     /// Whether this node creates a new cluster if its data directory is empty and it finds no existing
     /// cluster.
     pub bootstrap: bool,
-    /// How long this node looks for an existing cluster before it bootstraps a new one without confirmation.
-    /// Normally, a majority of the seed nodes must first confirm that no cluster exists. With `None`, that
-    /// confirmation is always required.
+    /// How long this node waits for a majority of the seed nodes to confirm that no cluster exists. After
+    /// that time, it bootstraps a new cluster anyway. `None` means that it waits indefinitely.
     pub bootstrap_wait: Option<Duration>,
     /// The `host:port` addresses of the seed nodes, which this node contacts in order to join the cluster.
     pub seeds: Vec<String>,

@@ -75,8 +75,8 @@ impl MembershipCore {
         }
     }
 
-    /// Returns whether the cluster key of `replica` is acceptable, so that the node may be assigned
-    /// partitions. Nodes that are not joining always pass.
+    /// Returns whether the node `replica` may be assigned partitions, as far as its cluster key (shared
+    /// secret) is concerned. Only joining nodes are checked; for all others the result is `true`.
     ///
     /// A joining node passes once it has exchanged addresses and key fingerprints with this node, unless its
     /// key is known to be wrong. The check is needed because the node that admitted it may run an earlier

@@ -19,7 +19,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Creates a handle that uses `spawn` to run blocking operations on `store`.
+    /// Creates a handle that uses `spawner` to run blocking operations on `store`.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, spawner: Arc<dyn Spawn>) -> Self {
         Self { store, spawner, first_disk_error: Arc::default() }

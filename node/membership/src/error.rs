@@ -95,9 +95,9 @@ pub enum MembershipError {
     FoundedTwice {
         /// This node's name.
         name: String,
-        /// The cluster ID, which the original cluster and the duplicate cluster share.
+        /// The ID of the cluster that this node mistakenly bootstrapped a second time.
         cluster_id: String,
-        /// The name of the original cluster's member that contacted this node.
+        /// The name of the node that contacted this node, and that belongs to the original cluster.
         member: String,
     },
     /// The contacted node belongs to a different cluster.

@@ -124,8 +124,8 @@ impl MembershipHandle {
 
     /// Waits until a read or write of the membership data fails with a disk error, and returns the error.
     ///
-    /// This covers more than Raft's own disk operations, whose failure stops Raft. It also covers
-    /// [`Self::log_end`] and the saving of peer addresses.
+    /// This includes Raft's own disk operations, whose failure also stops Raft. It also includes the read in
+    /// [`Self::last_log_term_and_index`] and the writes that save peer addresses.
     pub async fn disk_failed(&self) -> StoreError {
         self.core.disk.wait_for_failure().await
     }

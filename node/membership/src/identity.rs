@@ -22,8 +22,8 @@ pub struct DiskIdentity {
     data_directory_id: [u8; 16],
     /// The node's replica ID, or `None` until the cluster has assigned one.
     pub replica: Option<ReplicaId>,
-    /// The partition weight from the configuration that this node last reported to the cluster. `None` if it
-    /// has never reported one.
+    /// The configured weight (the node's share of the partitions) that this node last reported to the
+    /// cluster. `None` if it has never reported one.
     last_announced_weight: Option<u32>,
     /// The fingerprint of the configured cluster key. It is saved to disk only after the node has joined, so
     /// that a node that was rejected for a wrong key can still start with the correct key.
@@ -83,8 +83,9 @@ impl DiskIdentity {
         disk.write_and_sync(batch).await
     }
 
-    /// Records on disk that this node has reported its configured partition weight to the cluster. Later
-    /// restarts then keep any weight that an operator sets at runtime, until the configured weight changes.
+    /// Saves the configured weight (the node's share of the partitions) after this node has reported it to
+    /// the cluster. At a later restart, the node overwrites the cluster's value only if its configured weight
+    /// differs from the saved one. This preserves a weight that an operator has set at runtime.
     ///
     /// # Errors
     /// Fails if the disk write fails.

@@ -37,8 +37,8 @@ pub(super) struct RaftClientFactory {
 pub(super) struct RaftClient {
     factory: RaftClientFactory,
     target_raft_id: u64,
-    /// The address and identity that the target node had when it was added to Raft. They are used only if
-    /// this node's current membership does not list the target.
+    /// The address and identity that the destination node had when it was added to Raft. They are a fallback,
+    /// in case this node's current membership does not list the destination.
     fallback_target: RaftPeer,
 }
 

@@ -20,8 +20,8 @@ pub struct ChangePlan {
     pub lost: Vec<Partition>,
     /// The nodes that would be Raft voters after the changes.
     pub voters: BTreeSet<ReplicaId>,
-    /// The lowest number of replicas that any partition has in each region, by region name. Each pair
-    /// contains the number before the changes, and the number after them.
+    /// Maps each region name to the replica count of its least-replicated partition, as a `(before, after)`
+    /// pair for the planned changes.
     pub replicas: BTreeMap<String, (usize, usize)>,
 }
 
@@ -163,13 +163,13 @@ mod tests {
         let lost = |is_there: &dyn Fn(ReplicaId) -> bool| {
             membership.plan(&[set_state(2, NodeState::Removed)], 5, is_there).unwrap().lost.len()
         };
-        assert_eq!(lost(&|_| true), 0, "us-1 has everything");
+        assert_eq!(lost(&|_| true), 0, "no partition must be lost while us-1 is reachable");
         let held =
             membership.layout.partitions.iter().filter(|regions| regions["eu"].contains(&ReplicaId(2)));
         assert_eq!(
             lost(&|replica| replica != ReplicaId(3)),
             held.count() - 1,
-            "but for the global partition"
+            "all its partitions except the global one must be lost"
         );
         let gone = membership.plan(&[set_state(3, NodeState::Removed)], 5, |_| true).unwrap();
         assert_eq!(gone.replicas["us"], (1, 0));

@@ -132,8 +132,8 @@ impl Survivor {
         Ok(Self { local_replica_id, cluster_state: applied.state, voter_sets, last_log_id, last_vote_term })
     }
 
-    /// Returns the other nodes, which must all be contacted before this node recovers the cluster from the
-    /// loss of its Raft majority.
+    /// Returns the nodes other than this one. All of them must be contacted before this node recovers the
+    /// cluster from the loss of its Raft majority.
     ///
     /// A removed node is included as long as it is still a voter, because the log entry that removed it may
     /// never have been committed.
@@ -145,9 +145,9 @@ impl Survivor {
         others.filter(must_contact).cloned().collect()
     }
 
-    /// Checks that this node may recover the cluster without the nodes named in `lost`. Returns the nodes and
-    /// partitions that the recovery would give up. `responses` contains the status of each peer that
-    /// responded.
+    /// Checks that this node may recover the cluster from the loss of its Raft majority, by removing the
+    /// nodes named in `lost`. `responses` contains the status of each peer that responded. Returns the nodes
+    /// and partitions that would be permanently lost.
     ///
     /// # Errors
     /// Returns the reason that the recovery is unsafe or unnecessary.

@@ -28,9 +28,9 @@ impl MembershipCore {
         self.env.clock.monotonic().saturating_sub(*self.last_leader_contact_at.lock()) < window
     }
 
-    /// Returns the addresses of the removed nodes, except those that a current member has taken over. The
-    /// list is empty unless the cluster has recovered from a lost Raft majority, because only then can
-    /// removed nodes be running as a separate cluster.
+    /// Returns the addresses at which removed nodes may still be running as a separate cluster. That is
+    /// possible only after a recovery from a lost Raft majority, so the list is otherwise empty. Addresses
+    /// that a current member now uses are omitted.
     fn removed_node_addresses(&self) -> Vec<String> {
         let view = self.membership_watch.borrow();
         if RecoveryGeneration::of_epoch(view.epoch) == RecoveryGeneration::default() {

@@ -305,9 +305,9 @@ fn check_joining_node_not_removed(view: &Membership, store_id: &str, epoch: u64)
 
 /// Builds the gRPC error that tells a calling node that it was removed from the cluster.
 ///
-/// `epoch` is the version of the caller's membership. If it shows that the caller has recovered from a lost
-/// Raft majority more recently than this node, the error is `UNAVAILABLE` instead. The caller's membership
-/// then takes precedence, and this node will learn of its own removal.
+/// There is one exception. The caller's membership version, `epoch`, may show that the caller took part in a
+/// recovery from a lost Raft majority that this node missed. The caller's membership is then the valid one,
+/// so the error is `UNAVAILABLE` instead, and this node will later learn that it was removed itself.
 fn status_for_removed_caller(view: &Membership, replica: ReplicaId, epoch: u64) -> Status {
     if RecoveryGeneration::of_epoch(epoch) > RecoveryGeneration::of_epoch(view.epoch) {
         return Status::unavailable(

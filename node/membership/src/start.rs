@@ -261,9 +261,9 @@ impl MembershipHandle {
 
 /// Builds the openraft configuration.
 ///
-/// openraft would pick one random election timeout for the life of the process. This function picks that
-/// timeout with the node's own random number generator instead, so that simulated runs are reproducible. The
-/// `election_backoff` module adds a different random delay to each election.
+/// Normally, openraft picks a random election timeout once per process. This function picks the timeout
+/// instead, using the node's own random number generator, so that simulated runs are reproducible. To vary
+/// the timing between elections, the `election_backoff` module adds a random delay to each one.
 fn build_raft_config(local: &LocalNode, config: &MembershipConfig, env: &Environment) -> openraft::Config {
     let range = config.election_timeout_ms_min..config.election_timeout_ms_max;
     let total_timeout_ms = env.rng.with(|rng| rng.random_range(range));

@@ -25,8 +25,9 @@ impl MembershipCore {
         self.peer_verifier.confirmed_peers.lock().contains(caller)
     }
 
-    /// Records the nodes in `nodes`, a list that another member has sent, as confirmed members. This node
-    /// then accepts their Raft requests even before its own log lists them. Removed nodes are skipped.
+    /// Records `nodes`, a member list received from a peer, as confirmed members of the cluster. This node
+    /// then accepts their Raft requests, even if its own Raft log does not list them yet. Removed nodes are
+    /// skipped.
     pub(super) fn record_confirmed_members(&self, nodes: &BTreeMap<ReplicaId, Node>) {
         let members = nodes.values().filter(|node| node.state != NodeState::Removed);
         let callers = members.map(|node| CallerIdentity {

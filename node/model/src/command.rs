@@ -19,8 +19,8 @@ pub enum Command {
     Touch,
     /// Replaces a live session's ID and updates its content atomically.
     Rotate(Rotate),
-    /// Records that a request used a session ID that a rotation had invalidated. Replays in quick succession
-    /// are recorded only once.
+    /// Records a replay attempt: a request that used a session ID after a rotation had invalidated that ID.
+    /// Attempts in quick succession are recorded only once.
     MarkReplay,
     /// Revokes a session permanently. This command is idempotent.
     Revoke {
@@ -34,7 +34,8 @@ pub enum Command {
         /// epoch.
         last_seen_ms: u64,
     },
-    /// Imports an exported live session by merging it. It never resurrects a session that has ended.
+    /// Imports an exported session by merging it into the local state. An import never resurrects a session
+    /// that has ended.
     Merge(Box<Session>),
     /// Writes a Redis key.
     Key(KeyWrite),
@@ -115,7 +116,7 @@ pub struct KeyWrite {
 /// Whether a [`KeyWrite`] updates, creates or deletes its Redis key.
 #[derive(Debug, Clone)]
 pub enum KeyAction {
-    /// Updates the key's content, provided that the key is still in the generation that the writer read.
+    /// Updates the key's content, provided that the key was not deleted or replaced since the writer read it.
     Update,
     /// Creates the key or replaces all of its content, which starts a new generation (version) of the key.
     StartGeneration(NewGeneration),
@@ -123,37 +124,39 @@ pub enum KeyAction {
     Delete {
         /// The key's namespace.
         namespace: Arc<str>,
-        /// Whether the tombstone gets a generation number even if the key had none, which lets the key be
-        /// recreated. It is `false` while the previous release, which has no generations, must be able to
-        /// read the tombstone.
+        /// Whether the tombstone gets a generation (version) even if the key had none. Without a generation,
+        /// the key cannot be created again.
+        ///
+        /// This is `false` while nodes of the previous release, which cannot decode generations, may read the
+        /// tombstone.
         assigns_generation: bool,
     },
 }
 
-/// The properties that a Redis key gets when it is created or replaced. They stay fixed until its next
-/// generation.
+/// The properties that a Redis key gets when it is created or replaced, such as its initial TTL. They stay
+/// fixed until the key is replaced or deleted.
 #[derive(Debug, Clone)]
 pub struct NewGeneration {
     /// The key's namespace.
     pub namespace: Arc<str>,
-    /// Why the generation starts. The cause determines how its number is derived from the previous
-    /// generation's.
+    /// Why the Redis key is being created or replaced. This determines the key's new generation (version).
     pub cause: GenerationCause,
-    /// The TTL in milliseconds, unless [`KeyWrite::ttl_change`] overrides it.
+    /// The Redis key's initial TTL in milliseconds, unless [`RedisKeyWrite::ttl_change`] overrides it.
     pub idle_timeout_ms: u64,
-    /// The maximum lifetime of the generation, in milliseconds.
+    /// The maximum lifetime of the created or replaced Redis key, in milliseconds.
     pub absolute_timeout_ms: u64,
-    /// The key's logout rule (whether it may be written again after a delete), encoded in two bits. It is
-    /// stored as [`crate::session::CreationMetadata::logout_rule_tag`].
+    /// The two-bit code of the Redis key's logout rule, which decides whether the key may be written again
+    /// after a delete. It is stored as [`crate::session::CreationMetadata::redis_logout_rule_code`].
     pub logout_rule_tag: u8,
 }
 
-/// The reason why a new generation of a Redis key starts, which determines its generation number.
+/// Why a Redis key is being created or replaced. This determines the key's new generation (version).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GenerationCause {
-    /// The key is created without a generation number, so that the previous release can read the record.
+    /// The key is created without a generation (version), so that nodes of the previous release can read its
+    /// record.
     UnversionedCreation,
-    /// The key is created because it was absent.
+    /// The write creates a key that does not currently exist.
     Recreation,
     /// The key is rewritten with the same content, to drop the tombstones of removed fields.
     Compaction,
@@ -166,11 +169,13 @@ pub enum GenerationCause {
 pub enum TtlChange {
     /// Leaves the TTL unchanged.
     Keep,
-    /// Sets the TTL, in milliseconds. A value of exactly one century means that the key has no TTL.
+    /// Sets the TTL, in milliseconds. The special value `UNLIMITED_TIMEOUT_MS` (100 years) means that the key
+    /// has no TTL.
     Set(u64),
     /// Removes the TTL, so that the key never expires. This wins over a concurrent [`Self::RestoreInitial`].
     Persist,
-    /// Restores the TTL that the key was created with, so that an emptied hash or set eventually expires.
+    /// Restores the TTL that the key was created with. This lets the record of a Redis hash or set expire
+    /// after its last element was removed.
     RestoreInitial,
 }
 
@@ -197,8 +202,8 @@ pub struct Update {
     /// A new idle timeout in milliseconds, which is clamped to the session's limits. Setting it also moves
     /// the idle deadline.
     pub idle_timeout_ms: Option<u64>,
-    /// Whether the idle deadline must be accurate to the second. If `false`, the deadline is extended only
-    /// after 5% of the idle timeout has passed, which saves writes.
+    /// Whether the session's idle deadline must be updated to within a second. If `false`, the deadline is
+    /// extended only after 5% of the idle timeout has passed, which saves writes.
     pub exact_deadline: bool,
     /// Preconditions for the update. If any of them is not met on this replica, nothing is changed.
     pub expected: Vec<Expectation>,
@@ -216,7 +221,7 @@ pub struct Expectation {
 /// The parameters for rotating the ID of a live session.
 #[derive(Debug, Clone)]
 pub struct Rotate {
-    /// The hash of the new session ID.
+    /// The hash of the secret part of the new session ID.
     pub secret: SecretHash,
     /// How long the old session ID is still accepted after the rotation, in milliseconds. The maximum is
     /// [`crate::session::rotation::GRACE_MS_MAX`]. A login uses 0, which immediately invalidates all earlier
@@ -282,18 +287,19 @@ pub enum Reply {
     Updated,
     /// An imported session was merged into the local state.
     Merged,
-    /// A `Lapse` command was evaluated. It either dropped the idle session's content, or changed nothing, for
-    /// example because the session was used again.
+    /// A command to expire an idle session was handled. It either dropped the session's content, or changed
+    /// nothing, for example because the session was used again.
     LapseJudged,
     /// The session's ID was rotated.
     Rotated {
-        /// The hash of the session's current ID.
+        /// The hash of the secret part of the session's current ID.
         secret: SecretHash,
     },
-    /// The attempt to use an invalidated session ID was handled. It is not recorded if a recent attempt
-    /// already was.
+    /// A command to record the use of an invalidated session ID was handled. Recording is rate-limited, so
+    /// the command may have changed nothing.
     ReplayMarked,
-    /// The idle deadline was extended, or was recent enough that it did not need an update.
+    /// The session was marked as in use. Its idle deadline was extended, unless the extension was too small
+    /// to be worth a write.
     Touched {
         /// The time at which the session expires unless it is used again, in milliseconds since the Unix
         /// epoch.

@@ -49,7 +49,11 @@ mod tests {
         assert_eq!(split_address("eu-1.example:7001"), Some(("eu-1.example", 7001)));
         assert_eq!(split_address("127.0.0.1:0"), Some(("127.0.0.1", 0)));
         assert_eq!(split_address("[2001:db8::1]:7001"), Some(("2001:db8::1", 7001)));
-        assert_eq!(split_address("::1:7001"), Some(("::1", 7001)), "as an earlier release advertises it");
+        assert_eq!(
+            split_address("::1:7001"),
+            Some(("::1", 7001)),
+            "the format advertised by earlier releases must parse"
+        );
         let wrong =
             ["", "host", ":7001", "host:", "host:70000", "a b:1", "http://a:1", "[::1]", "[]:1", "[a:1"];
         for wrong in wrong {

@@ -12,15 +12,16 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt};
 
-/// The interval of the timer that detects when nothing polls a connection attempt. If the timer fires more
-/// than one interval late, the attempt counts as suspended.
+/// How often a timer checks that a connection attempt is still being polled. If the timer fires more than one
+/// interval late, the caller must have stopped polling the attempt for a while.
 const SUSPENSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Connects by running `attempt` with a timeout. Starts a new attempt if the previous one failed after being
-/// suspended, which happens when no request polls it.
+/// Opens a connection by calling `attempt` with a timeout, and tries again if the attempt went stale.
 ///
-/// A suspended attempt is still used if it produces an open connection. This lets a series of short requests
-/// eventually establish a slow connection.
+/// An attempt is suspended while no request polls it, for example because the request that started it was
+/// canceled. It is stale if it has failed or its connection has closed by the time it is resumed. A suspended
+/// attempt that produces an open connection is still used, so that a series of short requests can eventually
+/// establish a slow connection.
 ///
 /// # Errors
 /// Fails if an attempt that was not suspended fails or exceeds `timeout`.
@@ -43,7 +44,8 @@ where
     }
 }
 
-/// Awaits `future`. Returns its output, and whether the caller stopped polling it for a while in between.
+/// Awaits `future`, and returns its output with a flag. The flag is true if the caller stopped polling the
+/// future for longer than `POLLING_GAP_CHECK_INTERVAL` at some point.
 #[expect(
     clippy::disallowed_methods,
     reason = "the delay of a timer, by the timers' clock, which a simulation controls"
@@ -99,13 +101,21 @@ mod tests {
         assert_eq!(dial(2, Some("first"), 1).await, Some("first"));
         assert_eq!(dial(2, None, 1).await, Some("second"), "refused");
         assert_eq!(dial(2, Some(""), 1).await, Some("second"), "closed");
-        assert_eq!(dial(2, Some("first"), 3_600).await, Some("second"), "its time is over");
+        assert_eq!(
+            dial(2, Some("first"), 3_600).await,
+            Some("second"),
+            "a suspended attempt that timed out must be redialed"
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn does_not_redial_attempt_that_was_never_suspended() {
         assert_eq!(dial(2, Some("first"), 0).await, Some("first"));
         assert_eq!(dial(2, None, 0).await, None, "refused");
-        assert_eq!(dial(9, Some("first"), 0).await, None, "too slow");
+        assert_eq!(
+            dial(9, Some("first"), 0).await,
+            None,
+            "a slow attempt that was never suspended must not be redialed"
+        );
     }
 }

@@ -40,7 +40,7 @@ impl UnresponsiveListener {
 async fn connect_with_timeout(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     tokio::time::timeout(CONNECT_TIMEOUT, connect_first(addresses))
         .await
-        .expect("no address was tried in time")
+        .expect("the connection attempt must finish within the timeout")
 }
 
 #[tokio::test]

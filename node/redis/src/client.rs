@@ -91,8 +91,8 @@ impl SharedServerState {
     }
 }
 
-/// The context in which a connection's commands run: the authenticated user, the selected database and the
-/// memory account.
+/// The context in which a connection's commands run: the authenticated user, the selected database, and the
+/// tracker of the connection's buffer memory.
 #[derive(Clone)]
 pub(super) struct ClientContext {
     pub(super) server_state: Arc<SharedServerState>,
@@ -155,8 +155,9 @@ impl ClientContext {
             .record_call(command.table_index, matches!(reply, Reply::Error(_)));
     }
 
-    /// Applies the side effects of a committed transaction: counts the stale writes that were discarded,
-    /// emits the `del` keyspace notifications, and schedules the `expired` notifications.
+    /// Applies the side effects of a committed transaction. It publishes `del` keyspace notifications and
+    /// schedules `expired` notifications. It also counts the writes that were discarded because they would
+    /// have brought back a logged-out session.
     #[inline]
     pub(super) fn apply_commit_effects(&self, effects: CommitEffects) {
         let shared = &self.server_state;
@@ -235,8 +236,8 @@ impl ClientContext {
         result
     }
 
-    /// Reads the current versions of the given keys. Every later read in the region returns these versions or
-    /// newer ones.
+    /// Reads the current version of each named key, for `WATCH`. After this method returns, no node in this
+    /// region serves an older version of these keys.
     pub(super) async fn read_key_versions(
         &self,
         permit: &Permit<'_>,

@@ -12,8 +12,9 @@ const LOG_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// bounded rate.
 #[derive(Default)]
 pub(super) struct DiscardedWriteLog {
-    /// The monotonic time at which a discarded write was last logged, for each of the two logout rules that
-    /// can discard writes. Index 0 is for `if_seen_absent`, and index 1 is for `never`.
+    /// The monotonic time at which a discarded write was last logged, for rate-limiting the log. There is one
+    /// entry per `after_delete` setting that can discard writes: index 0 is for `if_seen_absent`, and index 1
+    /// is for `never`.
     last_logged_at: Mutex<[Option<Duration>; 2]>,
 }
 

@@ -18,8 +18,8 @@ use super::error::TOO_MANY_CLIENTS_ERROR;
 /// descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of connections over the connection limit that the node keeps open concurrently in order
-/// to send them an error reply. Additional connections are closed without a reply.
+/// The maximum number of rejected connections that the node keeps open concurrently in order to send them the
+/// "max number of clients reached" error. Further rejected connections are closed without a reply.
 const CONCURRENT_REJECTIONS_MAX: usize = 128;
 const REJECTION_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -26,8 +26,8 @@ use super::stats::InfoStats;
 
 /// How often the server checks whether the node has stopped being ready.
 const READINESS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// How often the server advances the pub/sub timers, updates the metric for session keys without a logout
-/// rule, and emits `expired` notifications.
+/// How often the server runs its periodic tasks. They advance the pub/sub timers, emit `expired`
+/// notifications, and update the metric for session keys that are not protected against stale writes.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 /// The command size limits for authenticated clients. They exceed the maximum size of one key (1 MiB),
 /// because `MSET` can write several keys.

@@ -13,8 +13,8 @@ use sojourn_service::service::keys::{KeyCount, KeyService};
 /// The minimum time for which the key counts in the `INFO` reply are cached. Caching avoids frequent
 /// recounts, because many clients send `INFO` each time they connect.
 const KEY_COUNT_CACHE_TTL_MIN: Duration = Duration::from_millis(900);
-/// The ratio between the time for which key counts are cached and the time that it took to count the keys.
-/// With a ratio of 20, the node spends at most 5% of its time counting.
+/// The multiplier for how long key counts are cached: the cache TTL is at least this many times as long as
+/// counting the keys took. With a multiplier of 20, the node spends at most 5% of its time counting.
 const CACHE_TTL_TO_COUNT_TIME_RATIO: u32 = 20;
 
 /// The key counts by database number.

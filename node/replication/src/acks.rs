@@ -43,8 +43,8 @@ pub struct ConfirmationTracker {
 #[derive(Default)]
 struct ConfirmationTrackerState {
     confirmations_by_write: BTreeMap<WriteId, WriteConfirmations>,
-    /// The writes to evict first, oldest first. Each was added while no request was waiting for it, but a
-    /// request may have started waiting since.
+    /// The writes whose confirmations may be evicted, oldest first. No request was waiting for them when they
+    /// were added, but one may have started waiting since.
     eviction_queue: VecDeque<WriteId>,
     /// The version of the newest layout (assignment of partitions to nodes) that each replica has reported
     /// knowing.
@@ -59,8 +59,8 @@ struct WriteConfirmations {
 }
 
 impl ConfirmationTracker {
-    /// Updates the tracker from a peer's message, if the message confirms writes or reports the peer's layout
-    /// version. Ignores confirmations of writes that this node made in a different run than `me`.
+    /// Records the write confirmations or the layout version in a peer's message, and ignores other messages.
+    /// Also ignores confirmations of writes that this node made before its last restart.
     pub fn record_message(&self, me: Origin, from: ReplicaId, message: &Message) {
         match message {
             Message::Applied(applied) if applied.incarnation == me.incarnation => {
@@ -153,7 +153,8 @@ impl ConfirmationTracker {
         })
     }
 
-    /// Counts the replicas that have confirmed `write`, or for which `is_known_to_hold` returns true.
+    /// Counts the replicas that have confirmed `write`, plus those that are otherwise known to have it
+    /// according to `is_known_to_hold`.
     pub(super) fn count_confirmations(
         &self,
         write: Option<WriteId>,

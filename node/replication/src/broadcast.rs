@@ -42,7 +42,7 @@ impl Broadcast {
 /// A queued broadcast, which counts against its queue's byte limit until it is dropped.
 #[derive(Clone)]
 pub struct QueuedBroadcast {
-    /// The message or announcement to deliver.
+    /// The queued pub/sub event.
     pub broadcast: Broadcast,
     _byte_permit: Arc<OwnedSemaphorePermit>,
 }
@@ -73,7 +73,8 @@ pub(super) struct BroadcastQueues {
 }
 
 impl BroadcastQueues {
-    /// Creates the queues. Also returns the receiver of the outgoing queue, for [`Shared::send_broadcasts`].
+    /// Creates the queues. Also returns the receiver of the outgoing queue, for the task that sends
+    /// broadcasts to peers.
     pub(super) fn new() -> (Self, mpsc::Receiver<QueuedBroadcast>) {
         let (outgoing, outgoing_receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let new_budget = || Arc::new(Semaphore::new(QUEUED_BYTES_MAX));

@@ -25,8 +25,9 @@ pub struct ReplicationConfig {
     pub gossip_interval_ms: u64,
     /// Number of peers that each gossip round contacts.
     pub gossip_fanout: usize,
-    /// How long a peer must make no progress on one node's writes before gossip resends the missing log
-    /// entries, in milliseconds. Until then, the entries are probably still in flight.
+    /// How long a lagging peer may make no progress before gossip resends the log entries that it lacks, in
+    /// milliseconds. Progress is tracked per writing node. Until then, the entries are probably still in
+    /// flight.
     pub gossip_stall_ms: u64,
     /// Interval between heartbeats on each link, in milliseconds.
     pub heartbeat_ms: u64,

@@ -12,10 +12,10 @@ use super::acks::{ConfirmationTracker, WriteId};
 use super::driver::{Replication, ReplicationContext};
 use super::quorum::QuorumRequirements;
 
-/// The replication progress of a set of writes, by region name.
+/// How many replicas have a given set of writes, by region name.
 pub type Coverage = BTreeMap<String, RegionCoverage>;
 
-/// The replication progress of a set of writes in one region.
+/// How many of one region's replicas have a given set of writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RegionCoverage {
     /// The number of replicas that are known to have all of the writes.
@@ -129,8 +129,8 @@ pub fn compute_replica_coverage(
     by_region.collect()
 }
 
-/// Returns the ID of the write in `vector`, if the vector has exactly one entry and `me` made that write.
-/// Returns `None` otherwise, because this node tracks confirmations only for its own writes.
+/// Returns the ID of the write that `vector` describes, if it describes a single write made by this node
+/// (`me`). Returns `None` otherwise, because this node tracks confirmations only for its own writes.
 fn as_single_local_write_id(me: Origin, partition: Partition, vector: &VersionVector) -> Option<WriteId> {
     let mut dots = vector.dots.iter();
     let (origin, seq) = dots.next()?;

@@ -10,9 +10,9 @@ use super::Consistency;
 use super::fetch::{KEYS_PER_FETCH_MAX, PeerRecord, group_keys_by_partition, read_from_quorum};
 use super::replica::Replica;
 
-/// Returns whether `me` is responsible for expiring the idle sessions of `partition`. Only the replica with
-/// the lowest ID is, which avoids duplicate work. No other replica takes over while it is down, because
-/// expiry needs a response from every replica anyway.
+/// Returns whether this node (`me`) is responsible for expiring the idle sessions of `partition`. The replica
+/// with the lowest ID is responsible, which avoids duplicate work. There is no failover, because expiry needs
+/// a response from every replica anyway.
 fn is_idle_expiry_coordinator(membership: &Membership, me: ReplicaId, partition: Partition) -> bool {
     let replicas = membership.layout.write_replicas(partition);
     replicas.and_then(|replicas| replicas.values().flatten().min()) == Some(&me)
@@ -64,9 +64,9 @@ pub async fn expire_idle_sessions<FetchFuture: Future<Output = Option<(u64, Vec<
     expired_count
 }
 
-/// Expires each session in `keys` that is idle according to the other replicas' session metadata in `heads`,
-/// and returns how many it expired. `heads` is the concatenation of the replicas' responses. Each response
-/// has one item per key, in the order of `keys`.
+/// Expires each session in `keys` that the other replicas also consider idle, and returns how many it
+/// expired. `heads` has the session metadata from those replicas: one item per key for the first replica, in
+/// the order of `keys`, then the same for the next replica.
 async fn expire_if_idle_on_all_replicas(
     engine: &dyn Replica,
     partition: Partition,

@@ -46,9 +46,9 @@ pub fn required_replica_counts(
 /// partitions to nodes.
 #[derive(Clone, Debug)]
 pub(super) struct QuorumRequirements {
-    /// The version of the newest layout (assignment of partitions to nodes) that this node knows. A replica
-    /// that knows a newer layout does not count toward the quorum, because the new replicas may have synced
-    /// from it before this request arrived.
+    /// The version of the newest layout (assignment of partitions to nodes) that this node knows. Replicas
+    /// that know a newer layout do not count toward the quorum. They may already have handed their data to
+    /// new replicas, which would then miss this request.
     layout_version: u64,
     /// The replica sets that must each reach a quorum, with the required count per region. These are the
     /// current replicas and, during rebalancing, the future ones.
@@ -108,8 +108,9 @@ impl QuorumRequirements {
             .copied()
     }
 
-    /// Counts the replicas for which `has_responded` returns `true`. Excludes a replica if
-    /// `layout_version_of` shows that it knows a newer assignment of partitions than this node does.
+    /// Counts the replicas that have responded, and how many more the quorum needs. A replica does not count
+    /// if it knows a newer layout (assignment of partitions to nodes) than this node, according to
+    /// `layout_version_of`.
     pub(super) fn count_responses(
         &self,
         has_responded: impl Fn(ReplicaId) -> bool,
@@ -201,8 +202,8 @@ pub(super) mod tests {
         let change =
             || layout(CURRENT_VERSION, &[1, 2, 3]).with_next_layout(layout(NEXT_VERSION, &[3, 4, 5]));
         let lacks = |has: &[u16]| count_missing(Consistency::LocalQuorum, change(), has, CURRENT_VERSION);
-        assert_eq!(lacks(&[1, 2]), 2, "none of the new");
-        assert_eq!(lacks(&[4, 5]), 2, "none of the old");
+        assert_eq!(lacks(&[1, 2]), 2, "a quorum of the new replicas must also be required");
+        assert_eq!(lacks(&[4, 5]), 2, "a quorum of the old replicas must also be required");
         assert_eq!(lacks(&[1, 3]), 1);
         assert_eq!(lacks(&[1, 3, 4]), 0);
         assert_eq!(count_missing(Consistency::All, change(), &[1, 2, 3, 4], CURRENT_VERSION), 1);

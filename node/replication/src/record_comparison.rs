@@ -19,8 +19,8 @@ use super::replica::Replica;
 /// Maximum number of records compared in one batch.
 const RECORDS_PER_BATCH_MAX: usize = 64;
 
-/// Checks, for each partition, whether the nearest other replica has all data that `me` has. `fetch_from`
-/// returns a replica's layout version and records, or `None` if the replica does not respond.
+/// Checks, for each partition, whether the nearest other replica has all the data that this node (`me`) has.
+/// `fetch_from` returns a replica's layout version and records, or `None` if the replica does not respond.
 pub async fn compare_records_with_nearest_replica<
     FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>,
 >(
@@ -83,8 +83,8 @@ async fn compare_partition_records<FetchFuture: Future<Output = Option<(u64, Vec
 
 /// Returns whether the `remote` record contains all data of the `local` record.
 ///
-/// Also returns `true` if the remote replica has no record although it has received all of `local_writes`. It
-/// must then have deleted the record, which replicas do only after the session has ended.
+/// Also returns `true` if the remote replica has deleted the record, which replicas do only after the session
+/// has ended. That is the case if it has received all of `local_writes` but has no record.
 fn is_local_record_contained_in_remote(
     local: &Bytes,
     remote: &PeerRecord,

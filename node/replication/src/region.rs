@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 
 use super::core::{LeaseState, Topology};
 
-/// If lease renewal is about to stop within this time for lack of activity, the next Redis request extends
-/// it.
+/// How early a Redis request extends the period in which this node keeps renewing its leases. The request
+/// extends the period if less than this time is left of it.
 pub(super) const LEASE_RENEWAL_LEAD_TIME: Duration = Duration::from_secs(1);
 
 /// The node that commits a partition's Redis writes in this region.
@@ -91,9 +91,9 @@ impl RegionOwnershipView {
         self.has_other_regions
     }
 
-    /// Returns whether a Redis key may exist on another node even though the node that commits its writes
-    /// does not have it. That is possible if there are other regions, or if a node of this region currently
-    /// accepts no Redis writes.
+    /// Returns whether a Redis key that is missing on its partition's owner may still exist on another node.
+    /// That is possible if there are other regions, or if a node of this region currently accepts no Redis
+    /// writes.
     pub fn keys_may_exist_elsewhere(&self) -> bool {
         self.has_other_regions || !self.all_neighbors_claim_ownership
     }
@@ -103,11 +103,12 @@ impl RegionOwnershipView {
 /// Replication updates this state, and the request service reads it.
 #[derive(Default)]
 pub(super) struct RegionOwnershipState {
-    /// The current leases, and the node that commits each partition's Redis writes. Writers hold the read
-    /// lock while they apply a write, so a change of owner waits until they have finished.
+    /// The current leases, and the node that commits each partition's Redis writes. A Redis write holds this
+    /// lock for reading while it is applied, so a change of owner waits for the writes in progress.
     pub(super) view: RwLock<RegionOwnershipView>,
     pub(super) view_change_notifier: Notify,
-    /// Notified when another node of the region may have acknowledged this node's writes.
+    /// Wakes the requests that wait for this node's writes to reach the region's other replicas, whenever an
+    /// acknowledgment may have arrived.
     pub(super) write_ack_notifier: Notify,
     /// Notified when a request is waiting for its write to reach the region's other replicas. The write is
     /// then sent immediately, instead of waiting to be batched.

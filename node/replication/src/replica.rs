@@ -18,8 +18,9 @@ pub struct ReplicaError(pub String);
 /// The result of applying a batch of replicated entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedBatch {
-    /// The IDs of the batch's entries that the engine now has, including duplicates. Omits entries that were
-    /// rejected, or held back because their timestamps are too far in the future.
+    /// The IDs of the batch's entries that are now in the storage engine, whether newly applied or already
+    /// present. Omits entries that were rejected, or deferred because their timestamps are too far in the
+    /// future.
     pub present: Vec<(Partition, Dot)>,
     /// The entries that the engine did not have before, in order.
     pub new: Vec<Arc<LogEntry>>,
@@ -36,8 +37,9 @@ pub struct FullState {
     /// An upper bound on the writes that `state` may contain, as the highest sequence number per writing
     /// node.
     pub seen: VersionVector,
-    /// Whether the record may exist even though `state` is `None`. True if the replica has only some of the
-    /// record's writes, has lost the record, or has rejected or skipped any log entry of the partition.
+    /// Whether the record may exist even though `state` is `None`. That is the case if this replica has only
+    /// some of the record's writes, or has lost the record. It is also the case if the replica has rejected
+    /// or skipped any log entry of the partition.
     pub held_in_part: bool,
 }
 
@@ -46,7 +48,7 @@ pub struct FullState {
 pub struct CommittedEntries {
     /// The log entries, in commit order within each partition.
     pub entries: Vec<Arc<LogEntry>>,
-    /// Whether earlier entries were skipped because the reader was too slow.
+    /// Whether the subscriber fell behind, and therefore missed some entries before this batch.
     pub skipped: bool,
 }
 
@@ -65,7 +67,8 @@ pub trait LocalWriteSubscription: Send {
 /// or sessions that appear to be idle.
 #[async_trait]
 pub trait KeySubscription: Send {
-    /// Waits for keys and returns the next batch. Each key is returned at least once.
+    /// Waits until at least one key is available, and returns the next batch of keys. Each key is delivered
+    /// at least once.
     async fn next(&mut self) -> Vec<Key>;
 }
 
@@ -114,16 +117,16 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     /// has only some of its writes.
     fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key>;
 
-    /// Returns an upper bound on the writes that the records of `partition` contain. It includes writes that
-    /// arrived inside a copied record, before their log entries.
+    /// Returns the highest sequence number per writing node that any record of `partition` may contain. This
+    /// includes writes that arrived inside a copied record, before their log entries.
     fn seen_in_records(&self, partition: Partition) -> VersionVector;
 
-    /// Stops trying to restore a record that this node has lost, if a peer has provably deleted it. Returns
-    /// whether the repair was abandoned.
+    /// Gives up restoring a record that this node has lost, if a peer has provably deleted it. Returns
+    /// whether it gave up.
     ///
-    /// Call this after a peer with the version vector `vector` has reported no record for `key`. If `vector`
-    /// includes every lost write, the peer once had the record and has deleted it, so there is nothing to
-    /// restore.
+    /// Call this after a peer has reported that it has no record for `key`. `vector` is that peer's version
+    /// vector. If it includes every lost write, the peer once had the record and has deleted it, so there is
+    /// nothing to restore.
     async fn forgo(&self, key: Key, vector: &VersionVector) -> Result<bool, ReplicaError>;
 
     /// Merges entries from other nodes and appends them to the log. An error means that the engine cannot
@@ -137,12 +140,12 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     /// is any.
     async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage;
 
-    /// Removes the origins (past runs of nodes) in `floors` from a partition's version vector. The records
-    /// must already contain all writes of those origins.
+    /// Removes old node incarnations from a partition's version vector, so that the vector does not grow with
+    /// each restart. The records must already contain all writes of those incarnations.
     fn retire_origins(&self, partition: Partition, floors: RetiredOrigins);
 
-    /// Checks whether the disk was restored from an old snapshot. `remembered` is the high-water mark that
-    /// the disk had reached before the restart, according to a peer.
+    /// Checks whether the disk was restored from an old snapshot. `remembered` is how far this node had
+    /// written its disk before it restarted, according to a peer.
     fn check_for_disk_rollback(&self, remembered: DiskWatermark);
 
     /// Sets the monotonic time until which this node may serve requests from its own state.
@@ -151,8 +154,9 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     /// Delays local writes until the monotonic time `until`. A zero duration ends the delay.
     fn throttle_writes(&self, until: Duration);
 
-    /// Merges whole records from a peer. `covered` describes which writes the records contain. If it marks
-    /// the end of a partition transfer, the partition's version vector also advances.
+    /// Merges whole records from a peer into the local ones. `covered` describes which writes the records
+    /// contain. For the last chunk of a partition transfer, this also advances the partition's version
+    /// vector.
     async fn merge_states(
         &self,
         partition: Partition,

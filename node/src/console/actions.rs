@@ -49,7 +49,7 @@ struct SessionWriteView {
     /// The name of the node that accepted the write.
     node: String,
     region: String,
-    /// Whether the write is still in effect, and why, as display text.
+    /// Whether the write is still in effect or lost to another write, and why, as display text.
     verdict: String,
     /// The size of the written value in bytes or, for a set, the number of members.
     size: u64,
@@ -95,7 +95,8 @@ pub(super) struct NodeChangePlanView {
     moved_partitions: usize,
     /// The number of partitions that would be left without a reachable replica.
     lost_partitions: usize,
-    /// The number of writes from the affected node that the responding node knows it is missing.
+    /// The number of writes that the node being changed has accepted, but that the responding node has not
+    /// received. It counts only writes that the responding node knows about.
     missing_entries: u64,
     regions: Vec<RegionReplicaCountsView>,
 }
@@ -115,7 +116,8 @@ pub(super) struct LogFilterBody {
 }
 
 impl Console {
-    /// Returns the console if the node has started and the request comes from a logged-in operator.
+    /// Returns the shared console for handling a request. Fails if the node is still starting, or if the
+    /// request does not come from a logged-in operator.
     fn require_operator<'c>(
         console: &'c SharedConsole,
         headers: &HeaderMap,

@@ -43,7 +43,7 @@ pub struct ConsoleParts {
     pub channels: Arc<dyn PeerChannels>,
     /// The process's logging handle, for showing recent log lines.
     pub logs: Option<Arc<Logs>>,
-    /// The console password, in a password set whose only user name is the empty string. If the set is empty,
+    /// The password for logging in to the console, stored under an empty user name. If no password is stored,
     /// nobody can log in.
     pub console_password: Arc<PasswordStore>,
     /// Whether a visitor must log in to view the cluster state and the node's log messages.
@@ -96,9 +96,9 @@ impl Console {
 /// A shared cell for the web console. It is empty until the node has started.
 pub(crate) type SharedConsole = Arc<std::sync::OnceLock<Console>>;
 
-/// Builds the routes for the console page and its API. To prevent DNS rebinding attacks, they accept only
-/// requests whose `Host` header is an IP address, `localhost` or one of `hosts`, and browser requests that
-/// came through an HTTPS proxy.
+/// Builds the routes for the console page and its API. To prevent DNS rebinding attacks, a request's `Host`
+/// header must be an IP address, `localhost` or one of `hosts`. Browser requests that came through an HTTPS
+/// proxy are exempt from this check.
 pub(crate) fn console_routes(console: SharedConsole, hosts: Arc<[String]>) -> Router {
     Router::new()
         .route("/", get(page::serve_index))

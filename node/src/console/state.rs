@@ -59,16 +59,15 @@ pub(super) struct NodeStatusView {
     wan_sent_bytes_total: u64,
     clock_offset_ms: i64,
     certificate_expires_at_ms: u64,
-    /// The node's rebalancing progress: the number of partitions that it must copy from other nodes, and how
-    /// many of those it has copied.
+    /// The node's rebalancing progress, as `(partitions to copy from other nodes, partitions copied so far)`.
     sync: Option<(u32, u32)>,
     /// The number of partitions that have moved to other nodes, but that this node still stores.
     handed_over_partitions: u32,
     /// The number of sessions that have expired or were revoked, by cause.
     ends: SessionEndCountsView,
-    /// For each region, how far this node may be behind on that region's logouts.
+    /// The node's replication lag for logouts, with one entry per region.
     revocations_ages: Vec<RevocationLagView>,
-    /// The upper bounds of the latency histogram buckets in `calls`, in microseconds.
+    /// The upper bounds of the histogram buckets in `request_latencies`, in microseconds.
     duration_bounds_us: Vec<u64>,
     /// The request latency histograms, by method and outcome.
     calls: Vec<RequestLatencyView>,
@@ -87,8 +86,7 @@ struct SessionEndCountsView {
 #[derive(Debug, Serialize)]
 struct RevocationLagView {
     region: String,
-    /// How far the node may be behind on this region's logouts, in milliseconds, or `None` if that is
-    /// unknown.
+    /// The node's replication lag for logouts from this region, in milliseconds, or `None` if it is unknown.
     age_ms: Option<u64>,
 }
 

@@ -28,7 +28,7 @@ pub(super) struct StatusPoller {
     membership: MembershipWatch,
     peer_channels: Arc<dyn PeerChannels>,
     env: Environment,
-    /// The monotonic time of the latest snapshot of the cluster's status, and that snapshot.
+    /// The most recently fetched cluster state, with the monotonic clock time at which it was fetched.
     cached_cluster_state: Mutex<Option<(Duration, Arc<ClusterState>)>>,
 }
 

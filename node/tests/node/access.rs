@@ -186,7 +186,7 @@ async fn no_rpc_exposes_another_tenants_data() {
     );
     std::fs::write(&grants, GRANTS.replace("'two', 'redis'", "'two'").replace("['one']", "['one', 'two']"))
         .unwrap();
-    wait_until("the new grants are in force", async || {
+    wait_until("the new grants take effect", async || {
         call_rpc(&one, METHOD_ROLES[1].0, "two")
             .await
             .is_err_and(|status| error_reason(&status) != "NOT_GRANTED")
@@ -305,10 +305,10 @@ async fn connection_limit_applies_per_client() {
     let first = cluster.channel_as_client(0, "one");
     assert!(create(&first, "one").await);
     let second = cluster.channel_as_client(0, "one");
-    assert!(!create(&second, "one").await, "it has a connection");
+    assert!(!create(&second, "one").await, "a second connection must exceed the client's limit");
     assert!(create(&cluster.channel_as_client(0, "two"), "two").await && create(&first, "one").await);
     drop(first);
-    wait_until("there is room again", async || create(&second, "one").await).await;
+    wait_until("a connection slot is free again", async || create(&second, "one").await).await;
     node.stop().await;
 }
 
@@ -356,7 +356,7 @@ async fn audit_log_records_actions_without_session_ids_or_principals() {
     one.revoke(revoke("one")).await.unwrap();
     one.revoke(revoke("two")).await.unwrap_err();
     let text = || std::fs::read_to_string(&log).unwrap();
-    wait_until("all is written", async || text().lines().count() >= 4).await;
+    wait_until("all lines are written", async || text().lines().count() >= 4).await;
     let field = |line: &str, name: &str| {
         let line: serde_json::Value = serde_json::from_str(line).unwrap();
         line.get(name).map(ToString::to_string).unwrap_or_default().replace('"', "")
@@ -409,6 +409,6 @@ async fn in_flight_request_limit_applies_per_client() {
     assert_rejected(first, Code::ResourceExhausted, "TOO_MANY_CALLS");
     create("two").await.unwrap();
     drop(waiting);
-    wait_until("there is room again", async || create("one").await.is_ok()).await;
+    wait_until("requests are accepted again", async || create("one").await.is_ok()).await;
     node.stop().await;
 }

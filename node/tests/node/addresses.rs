@@ -53,7 +53,7 @@ async fn assert_connected_and_replicating(nodes: &[TestNode]) {
 
 async fn start_five_voters(cluster: &TestCluster) -> Vec<TestNode> {
     let nodes = start_nodes(cluster, 5, "").await;
-    wait_until("all vote", || async { nodes[0].voter_count().await == 5 }).await;
+    wait_until("all five nodes are voters", || async { nodes[0].voter_count().await == 5 }).await;
     nodes
 }
 

@@ -60,7 +60,7 @@ async fn reload_accepts_valid_certificates_and_ignores_invalid_ones() {
     running.send_signal("HUP");
     let soon = u64::try_from(soon.unix_timestamp()).unwrap();
     assert_ne!(first, soon);
-    wait_until("taken over", || async { expires().await == soon }).await;
+    wait_until("the certificate is reloaded", || async { expires().await == soon }).await;
     // The node still serves requests, and never used the certificate for the wrong region.
     assert!(node.create_session().await.session.is_some());
 }

@@ -69,9 +69,15 @@ async fn node_with_full_disk_returns_not_ready_instead_of_not_found() {
         cluster.list_members(ListMembersRequest {}).await.unwrap().into_inner().epoch
     };
     let [eu, us] = nodes;
-    wait_until("the membership is the same", || async { epoch(&eu).await == epoch(&us).await }).await;
+    wait_until("both nodes have the same membership epoch", || async {
+        epoch(&eu).await == epoch(&us).await
+    })
+    .await;
     let existing_id = eu.create_session().await.session_id;
-    wait_until("us knows what there is", || async { us.get_session(&existing_id).await.is_ok() }).await;
+    wait_until("the existing session replicates to `us`", || async {
+        us.get_session(&existing_id).await.is_ok()
+    })
+    .await;
     disk.set_capacity_bytes(Some(disk.bytes()));
     // The node keeps working normally until it notices that its disk is full.
     let rejection = loop {
@@ -81,13 +87,13 @@ async fn node_with_full_disk_returns_not_ready_instead_of_not_found() {
         }
     };
     assert_rejected::<()>(Err(rejection), Code::Unavailable, "NOT_READY");
-    assert!(us.get_session(&existing_id).await.is_ok(), "what it has it serves");
+    assert!(us.get_session(&existing_id).await.is_ok(), "the node must still serve the sessions it stores");
     let is_healthy = async |node: &TestNode| {
         let request = HealthCheckRequest { service: String::new() };
         let response = HealthClient::new(node.channel.clone()).check(request).await.unwrap().into_inner();
         response.status() == ServingStatus::Serving
     };
-    wait_until("it is not healthy", || async { !is_healthy(&us).await }).await;
+    wait_until("the node reports unhealthy", || async { !is_healthy(&us).await }).await;
     assert!(is_healthy(&eu).await);
     for node in [eu, us] {
         node.stop().await;
@@ -195,7 +201,10 @@ async fn last_node_in_region_serves_and_warns_about_missing_peers() {
     assert!(matches!(&warnings[..], [alone] if alone.contains("eu-1, eu-3")), "{warnings:?}");
 
     let other = cluster.start(2, "").await;
-    wait_until("in company", || async { node.status().await.unwrap().warnings.is_empty() }).await;
+    wait_until("the missing-peer warning clears", || async {
+        node.status().await.unwrap().warnings.is_empty()
+    })
+    .await;
     node.stop().await;
     // This node has already reached a majority of its region, so it stays ready without its peers.
     wait_until("alone", || async { !other.status().await.unwrap().warnings.is_empty() }).await;
@@ -229,7 +238,7 @@ async fn node_rejects_requests_while_its_clock_is_skewed() {
     let node = cluster.start_with_env(env, 0, "").await;
     let others = [cluster.start(1, "").await, cluster.start(2, "").await];
     let id = node.create_session().await.session_id;
-    wait_until("compared with both", || async {
+    wait_until("the node has exchanged heartbeats with both peers", || async {
         let peers = node.status().await.unwrap().peers;
         peers.len() == 2 && peers.iter().all(|peer| peer.round_trip_us > 0)
     })
@@ -252,7 +261,7 @@ async fn node_rejects_requests_while_its_clock_is_skewed() {
         other.get_session(&id).await.unwrap();
     }
     clock.offset_ms.store(0, Ordering::Relaxed);
-    wait_until("ready again", || async { node.status().await.unwrap().ready }).await;
+    wait_until("the node is ready again", || async { node.status().await.unwrap().ready }).await;
     node.update_session(set_attribute_request(&id, "a", text_value("b"))).await.unwrap();
     node.stop().await;
     for other in others {

@@ -37,7 +37,7 @@ async fn cluster_view_is_public_but_sessions_and_actions_require_login() {
         format!("[api]\nhealth_listen = '{address}'\nconsole_password_file = '{password_path}'\n");
     let daemon = DaemonFixture::new(&extra_config);
     let health = || daemon.command().arg("--health").output().unwrap();
-    assert!(!health().status.success(), "nobody answers yet");
+    assert!(!health().status.success(), "the health check must fail before the node starts");
     let _running = ChildGuard(daemon.command().stderr(Stdio::null()).spawn().unwrap());
     let node = daemon.cluster.connect_to_process(0).await;
     wait_until("healthy", || async { health().status.success() }).await;
@@ -51,7 +51,7 @@ async fn cluster_view_is_public_but_sessions_and_actions_require_login() {
     assert!(http_get(&address, "/console/none.js").unwrap().starts_with("HTTP/1.1 404"));
     let snapshot = first_console_event(&address);
     assert_eq!(snapshot["cluster"]["nodes"][0]["status"]["live_sessions"], 1, "{snapshot}");
-    assert!(!snapshot.to_string().contains(&id), "nobody sees ids");
+    assert!(!snapshot.to_string().contains(&id), "the snapshot must not contain session IDs");
 
     let explain = format!("{{\"namespace\":\"shop\",\"session_id\":\" {id}\\n\"}}");
     let drain = r#"{"node":"eu-1","action":"drain"}"#;
@@ -75,7 +75,10 @@ async fn cluster_view_is_public_but_sessions_and_actions_require_login() {
         404
     );
     let (status, rejection) = post_console_json(&address, "change", cookie, drain);
-    assert!(status == 409 && rejection.contains("error"), "the only node cannot be drained: {rejection}");
+    assert!(
+        status == 409 && rejection.contains("error"),
+        "draining the only node must be rejected: {rejection}"
+    );
     assert_eq!(post_console_json(&address, "log-filter", cookie, r#"{"log_filter":"a=b=c"}"#).0, 400);
     assert_eq!(post_console_json(&address, "log-filter", cookie, filter).0, 200);
     assert_eq!(first_console_event(&address)["log_filter"], "warn");
@@ -96,7 +99,7 @@ async fn login_is_disabled_without_a_password_file() {
     let (status, rejection) = post_console_json(&address, "login", "", r#"{"password":""}"#);
     assert!(
         status == 503 && rejection.contains("console_password_file"),
-        "without a file nobody gets in: {rejection}"
+        "access must be denied without a password file: {rejection}"
     );
     assert_eq!(first_console_event(&address)["can_log_in"], false);
 }

@@ -49,7 +49,7 @@ async fn node_accepts_writes_again_after_disk_space_is_freed() {
     })
     .await;
     limit("unlimited");
-    wait_until("well again", || async { is_serving(&node).await == Some(true) }).await;
+    wait_until("the node serves again", || async { is_serving(&node).await == Some(true) }).await;
     wait_until("written", || async { create_synced_session(&node).await.is_ok() }).await;
     node.get_session(&earlier_id).await.unwrap();
 }

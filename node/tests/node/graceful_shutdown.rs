@@ -74,8 +74,8 @@ async fn every_sent_request_gets_a_reply_before_the_stream_ends() {
             stopping = Some(tokio::spawn(node.stop()));
         }
     }
-    assert_eq!(replies.len() as u64, calls_sent, "calls without an answer");
-    assert!(rejected > LATE_REQUESTS, "the node stopped under load: {rejected} calls were refused");
+    assert_eq!(replies.len() as u64, calls_sent, "every request must get a response");
+    assert!(rejected > LATE_REQUESTS, "the node must stop under load, but rejected only {rejected} requests");
     stopping.unwrap().await.unwrap();
 
     let applied = replies.values().filter(|reply| matches!(reply, Reply::Update(_))).count();

@@ -46,13 +46,13 @@ async fn idle_sessions_free_their_memory_and_lapse() {
     }
     let long_lived_id = create_large_session(&nodes[0], 3_600_000).await;
     for node in &nodes {
-        wait_until("everything is there", || async {
+        wait_until("all sessions are resident in memory", || async {
             resident_bytes(node).await as usize > SESSION_COUNT * ATTRIBUTE_BYTES
         })
         .await;
     }
     for node in &nodes {
-        wait_until("space is given back", || async {
+        wait_until("memory is reclaimed", || async {
             (resident_bytes(node).await as usize) < SESSION_COUNT * ATTRIBUTE_BYTES / 5
         })
         .await;
@@ -67,7 +67,7 @@ async fn idle_sessions_free_their_memory_and_lapse() {
         );
         let has_lapsed =
             || async { known_write_kinds(node, &idle[0]).await.contains(&feed::WriteKind::Lapse) };
-        wait_until("the last of them has lapsed", has_lapsed).await;
+        wait_until("the last session has expired", has_lapsed).await;
     }
     assert_converged_and_stop(nodes).await;
 }
@@ -77,7 +77,7 @@ async fn idle_session_does_not_lapse_while_a_region_is_unreachable() {
     let cluster = TestCluster::new(ONE_NODE_PER_REGION);
     let mut nodes = start_nodes(&cluster, 3, FAST_SWEEP_CONFIG).await;
     let id = create_large_session(&nodes[0], 1_000).await;
-    wait_until("it is everywhere", || async { nodes[2].get_session(&id).await.is_ok() }).await;
+    wait_until("the session is replicated", || async { nodes[2].get_session(&id).await.is_ok() }).await;
     nodes.pop().unwrap().stop().await;
     for node in &nodes {
         wait_until("expired", || async { node.get_session(&id).await.is_err() }).await;
@@ -87,7 +87,7 @@ async fn idle_session_does_not_lapse_while_a_region_is_unreachable() {
     wait_until("expired", || async { nodes[0].get_session(&other).await.is_err() }).await;
     assert!(!known_write_kinds(&nodes[0], &id).await.contains(&feed::WriteKind::Lapse));
     nodes.push(cluster.start(2, FAST_SWEEP_CONFIG).await);
-    wait_until("it has lapsed", || async {
+    wait_until("the idle expiry is recorded", || async {
         known_write_kinds(&nodes[0], &id).await.contains(&feed::WriteKind::Lapse)
     })
     .await;
@@ -128,10 +128,11 @@ async fn tombstones_are_deleted_in_every_region_once_no_longer_needed() {
             revoker.session_client().revoke(revoke).await.unwrap();
             revoked.push(session_id);
         }
-        assert!(record_count(&nodes[1]).await > 0, "the end of a session is remembered");
+        assert!(record_count(&nodes[1]).await > 0, "a tombstone must be retained");
         for node in &nodes {
             wait_until("no tombstone is left", || async { record_count(node).await == 0 }).await;
-            wait_until("their space is given back", || async { resident_bytes(node).await == 0 }).await;
+            wait_until("the tombstones' memory is reclaimed", || async { resident_bytes(node).await == 0 })
+                .await;
             for id in &revoked {
                 assert_rejected(node.get_session(id).await, Code::NotFound, "SESSION_NOT_FOUND");
             }
@@ -141,7 +142,7 @@ async fn tombstones_are_deleted_in_every_region_once_no_longer_needed() {
 }
 
 async fn set_idle_timeout(node: &TestNode, id: &str, idle_timeout_ms: u64) {
-    wait_until("it is there", || async { node.get_session(id).await.is_ok() }).await;
+    wait_until("the session is replicated", || async { node.get_session(id).await.is_ok() }).await;
     let touch = pb::TouchRequest {
         namespace: "shop".into(),
         session_id: id.into(),
@@ -163,7 +164,7 @@ async fn lapse_follows_the_most_recently_set_idle_timeout() {
     let unchanged = create_large_session(&nodes[0], 10_000).await;
     for node in &nodes {
         for id in [&shorter, &unchanged] {
-            wait_until("it has lapsed", || async {
+            wait_until("the idle expiry is recorded", || async {
                 known_write_kinds(node, id).await.contains(&feed::WriteKind::Lapse)
             })
             .await;

@@ -74,7 +74,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisClient<S> {
     }
 
     async fn read_reply(&mut self) -> String {
-        self.try_read_reply().await.expect("the connection is closed")
+        self.try_read_reply().await.expect("the connection must stay open")
     }
 
     /// Reads the next reply and joins its elements with spaces. Returns `None` if the connection is closed.
@@ -168,7 +168,7 @@ async fn scan_and_keys_return_keys_with_a_listed_prefix() {
         found.extend(parts);
     }
     assert!(pages > 50 / 9, "{pages}");
-    assert_eq!(found.len(), expected.len(), "each key comes once");
+    assert_eq!(found.len(), expected.len(), "each key must be returned once");
     assert_eq!(BTreeSet::from_iter(found), expected);
     redis
         .assert_replies(&[
@@ -248,7 +248,7 @@ async fn key_commands_behave_as_in_redis() {
         .await;
     wait_until("expired", async || redis.run_inline("GET k").await == "nil").await;
     assert_eq!(redis.run_inline("SET k anew").await, "OK");
-    assert_eq!(redis.run_inline("GET k").await, "anew", "what has expired can be written again");
+    assert_eq!(redis.run_inline("GET k").await, "anew", "an expired key must be writable again");
     assert_eq!(redis.run_inline("SELECT 0").await, "OK");
     let ttl_s: u32 = redis.run_inline("TTL i").await.parse().unwrap();
     assert!((49_000..=50_000).contains(&ttl_s), "{ttl_s}");
@@ -436,16 +436,16 @@ async fn express_session_replicates_and_its_logout_is_final() {
     assert_eq!(
         us.run_inline(&get).await,
         INITIAL_SESSION_JSON,
-        "the other region asks for what it does not know"
+        "the other region must look up an unknown key remotely"
     );
 
     // As in Redis, a later write replaces the whole value, even with `json = true`.
     let cart = INITIAL_SESSION_JSON.replace("}}", r#"},"cart":[1]}"#);
     let theme = INITIAL_SESSION_JSON.replace("}}", r#"},"theme":"dark"}"#);
     assert_eq!(eu.run_inline(&set(&cart)).await, "OK");
-    wait_until("the first change is everywhere", async || us.run_inline(&get).await == cart).await;
+    wait_until("the first change is replicated", async || us.run_inline(&get).await == cart).await;
     assert_eq!(us.run_inline(&set(&theme)).await, "OK");
-    wait_until("the second change is everywhere", async || eu.run_inline(&get).await == theme).await;
+    wait_until("the second change is replicated", async || eu.run_inline(&get).await == theme).await;
     let grpc_session = get_key_over_grpc(&nodes[0], KEY).await.unwrap();
     assert_eq!(
         grpc_session.attributes["theme"],
@@ -459,14 +459,14 @@ async fn express_session_replicates_and_its_logout_is_final() {
     assert_eq!(
         us.run_inline(&set(&read.replace("dark", "light"))).await,
         "OK",
-        "an error would be a broken page"
+        "a stale write must not return an error"
     );
-    wait_until("the logout is everywhere", async || {
+    wait_until("the logout applies in both regions", async || {
         eu.run_inline(&get).await == "nil" && us.run_inline(&get).await == "nil"
     })
     .await;
     assert_eq!(us.run_inline(&set(&read)).await, "OK");
-    assert_eq!(us.run_inline(&get).await, "nil", "a late request brought the session back");
+    assert_eq!(us.run_inline(&get).await, "nil", "a stale write must not resurrect the session");
     assert_eq!(get_key_over_grpc(&nodes[1], KEY).await.unwrap_err(), Code::FailedPrecondition);
     assert_converged_and_stop(nodes).await;
 }
@@ -481,7 +481,7 @@ async fn concurrent_writes_in_two_regions_merge_and_logout_wins() {
     for node in &nodes {
         wait_until("the format marker is stored", async || node.status().await.unwrap().sessions == 1).await;
     }
-    let [eu, us] = <[TestNode; 2]>::try_from(nodes).unwrap_or_else(|_| panic!("two nodes"));
+    let [eu, us] = <[TestNode; 2]>::try_from(nodes).unwrap_or_else(|_| panic!("expected two nodes"));
     eu.stop().await;
     let set = format!("SET {KEY} '{{}}' EX 600");
     let writes = [
@@ -504,9 +504,9 @@ async fn concurrent_writes_in_two_regions_merge_and_logout_wins() {
     let nodes = vec![eu, start(1).await];
     wait_for_stable_cluster(&nodes).await;
     let mut redis = RedisClient::connect(&addresses[1]).await;
-    wait_until("the logout is there", async || redis.run_inline(&format!("GET {KEY}")).await == "nil").await;
-    wait_until("the later string has won", async || redis.run_inline("GET whole").await == r#"{"b":2}"#)
+    wait_until("the logout is replicated", async || redis.run_inline(&format!("GET {KEY}")).await == "nil")
         .await;
+    wait_until("the later string wins", async || redis.run_inline("GET whole").await == r#"{"b":2}"#).await;
     wait_until("the fields have merged", async || redis.run_inline("HGETALL h").await == "a 1 b 2").await;
     wait_until("the members have merged", async || {
         let document: serde_json::Value = serde_json::from_str(&redis.run_inline("GET doc").await).unwrap();

@@ -81,8 +81,10 @@ async fn active_session_stays_valid_and_listed_until_its_final_logout() {
         redis.assert_replies(&[(&touch, "0"), (&format!("GET {KEY}"), "nil")]).await;
         clock.advance_days(30);
     }
-    wait_until("all records are gone", async || node.status().await.unwrap().sessions == MARKER_RECORD_COUNT)
-        .await;
+    wait_until("all session records are removed", async || {
+        node.status().await.unwrap().sessions == MARKER_RECORD_COUNT
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,7 +99,7 @@ async fn tombstones_are_kept_for_90_days() {
     clock.advance_days(80);
     assert_eq!(redis.run_inline("DEL sess:deleted0000000000000000000000000").await, "1");
     clock.advance_days(89);
-    wait_until("the idle one is gone", async || {
+    wait_until("the idle record is removed", async || {
         node.status().await.unwrap().sessions == MARKER_RECORD_COUNT + 1
     })
     .await;
@@ -108,7 +110,10 @@ async fn tombstones_are_kept_for_90_days() {
         ])
         .await;
     clock.advance_days(2);
-    wait_until("both are gone", async || node.status().await.unwrap().sessions == MARKER_RECORD_COUNT).await;
+    wait_until("both records are removed", async || {
+        node.status().await.unwrap().sessions == MARKER_RECORD_COUNT
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

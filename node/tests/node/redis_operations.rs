@@ -100,7 +100,7 @@ async fn a_node_that_waits_for_its_cluster_reports_loading() {
 
     let seed = cluster.start(0, "").await;
     cluster.connect_to_process(1).await;
-    assert_eq!(read_until_closed(&mut early).await, "", "its SELECT had no effect");
+    assert_eq!(read_until_closed(&mut early).await, "", "a connection whose SELECT failed must be closed");
     assert_eq!(RedisClient::connect(&address).await.run_inline("PING").await, "PONG");
     seed.stop().await;
 }
@@ -221,6 +221,8 @@ async fn accepted_connections_have_a_keepalive_timer() {
         let fields: Vec<_> = socket.split_whitespace().collect();
         fields[1] == local && fields[2] == peer && fields[5].starts_with(KEEPALIVE_TIMER)
     };
-    wait_until("a timer", async || std::fs::read_to_string("/proc/net/tcp").unwrap().lines().any(has_timer))
-        .await;
+    wait_until("the socket has a keepalive timer", async || {
+        std::fs::read_to_string("/proc/net/tcp").unwrap().lines().any(has_timer)
+    })
+    .await;
 }

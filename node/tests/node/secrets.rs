@@ -81,7 +81,7 @@ async fn no_secret_appears_in_logs_on_disk_or_in_metrics() {
         ])
         .await;
 
-    wait_until("all is on the disk", async || {
+    wait_until("both sessions are stored", async || {
         http_get(&health, "/metrics").is_some_and(|output| output.contains("sojourn_live_sessions 2"))
     })
     .await;
@@ -114,7 +114,7 @@ async fn no_secret_appears_in_logs_on_disk_or_in_metrics() {
         for (location, text) in
             [("a log", &output), ("the disk", &data), ("the figures", &metrics.clone().into_bytes())]
         {
-            assert!(!contains_text(text, secret), "{location} has {secret}");
+            assert!(!contains_text(text, secret), "{location} must not contain {secret}");
         }
     }
 }

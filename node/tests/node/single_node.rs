@@ -271,7 +271,7 @@ async fn pipeline_replies_to_every_request_by_id() {
         _ => String::new(),
     };
     assert_eq!((reason(1_001).as_str(), reason(1_002).as_str()), ("SESSION_NOT_FOUND", "INVALID_FIELD"));
-    let Reply::BatchGet(batch) = &replies[&1_003] else { panic!("a batch") };
+    let Reply::BatchGet(batch) = &replies[&1_003] else { panic!("expected a batch response") };
     assert!(matches!(batch.results[0].outcome, Some(pb::batch_get_result::Outcome::Found(_))));
     assert!(matches!(batch.results[1].outcome, Some(pb::batch_get_result::Outcome::Error(_))));
     let status = node.status().await.unwrap();

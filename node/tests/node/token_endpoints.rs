@@ -100,7 +100,11 @@ async fn introspection_reports_token_as_active_until_its_session_is_revoked() {
         (&json!(true), &json!("ada"), &json!("orders"))
     );
     let inactive = (200, json!({ "active": false }));
-    assert_eq!(introspect(&address, "other", PASSWORD, &token), inactive, "it is none of its business");
+    assert_eq!(
+        introspect(&address, "other", PASSWORD, &token),
+        inactive,
+        "an unrelated client must see the token as inactive"
+    );
     assert_eq!(introspect(&address, "gateway", PASSWORD, "made.up.token"), inactive);
     for (client, password) in [("gateway", "wrong"), ("nobody", PASSWORD), ("", "")] {
         assert_eq!(introspect(&address, client, password, &token).0, 401, "{client}");
@@ -130,8 +134,8 @@ async fn revoking_a_token_over_http_revokes_its_session() {
         let form =
             if form.contains("ACCESS") { form.replace("ACCESS", &token) } else { form.replace("ID", &id) };
         let rejection = (400, json!({ "error": "unauthorized_client" }));
-        assert_eq!(revoke("gateway", &form), rejection, "it may only read");
-        assert_eq!(revoke("other", &form), rejection, "it is none of its business");
+        assert_eq!(revoke("gateway", &form), rejection, "a read-only client must not revoke tokens");
+        assert_eq!(revoke("other", &form), rejection, "an unrelated client must not revoke the token");
         assert!(is_active(&token));
         for _ in 0..2 {
             assert_eq!(revoke("shop", &form).0, 200);
@@ -140,7 +144,7 @@ async fn revoking_a_token_over_http_revokes_its_session() {
         let get = pb::GetRequest { namespace: "shop".into(), session_id: id, ..Default::default() };
         assert!(node.session_client().get(get).await.is_err());
     }
-    assert_eq!(revoke("shop", "token=made.up.token").0, 200, "there is nothing to end");
+    assert_eq!(revoke("shop", "token=made.up.token").0, 200, "revoking an unknown token must succeed");
     assert_eq!(revoke("shop", "token=made.up.token&namespace=shop").0, 200);
     assert_eq!(revoke("shop", "token=%00&namespace=shop").0, 200);
     assert_eq!(revoke("shop", "hint=none"), (400, json!({ "error": "invalid_request" })));

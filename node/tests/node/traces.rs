@@ -107,9 +107,11 @@ async fn one_trace_covers_request_forwarding_and_cross_region_replication() {
     let applied = || async {
         spans_in_trace().iter().filter(|span| span.name == "apply" && span.node == "us-1").count() == 2
     };
-    wait_until("applied in the other region", applied).await;
-    wait_until("told by both nodes", || async { spans_in_trace().iter().any(|span| span.name == "forward") })
-        .await;
+    wait_until("the write is applied in the other region", applied).await;
+    wait_until("both nodes have exported their spans", || async {
+        spans_in_trace().iter().any(|span| span.name == "forward")
+    })
+    .await;
     let spans = spans_in_trace();
     // Follow each `apply` span's parents up to the client's span.
     for span in spans.iter().filter(|span| span.name == "apply") {
@@ -126,7 +128,7 @@ async fn one_trace_covers_request_forwarding_and_cross_region_replication() {
     assert!(answered.name == "update" && answered.node != forwarded.node, "{spans:#?}");
     assert!(
         collector.0.lock().iter().all(|span| span.name != "create"),
-        "no call is traced that nobody asked for"
+        "a request must not be traced unless the caller asks"
     );
 }
 

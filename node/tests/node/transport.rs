@@ -218,7 +218,10 @@ async fn connection_limit_rejects_clients_but_not_nodes_or_operators() {
     let first = connect("first", "client/shop", client_identity());
     server.check_health(&first, PeerExpectation::AnyNode).await.unwrap();
     let second = connect("second", "client/shop", client_identity());
-    assert!(server.check_health(&second, PeerExpectation::AnyNode).await.is_err(), "the limit is reached");
+    assert!(
+        server.check_health(&second, PeerExpectation::AnyNode).await.is_err(),
+        "a connection over the limit must be rejected"
+    );
     let operator = connect("operator", "client/operator", PeerIdentity::Client { name: "operator".into() });
     server.check_health(&operator, PeerExpectation::AnyNode).await.unwrap();
     let other_node = connect("node", "node/eu/eu-2", node_identity("eu-2"));

@@ -117,7 +117,7 @@ mod tests {
         assert_eq!(
             command,
             replay_command_for_seed(3, Level::Full, Some("raft-of-a-lost-disk")),
-            "where it failed"
+            "the replay must use the level that the scenario ran at"
         );
         assert_eq!(replay_for(&["--plan", "small.json"]), "sojourn-sim replay --plan small.json");
         let command = replay_for(&["--plan", "small.json", "--level", "full"]);

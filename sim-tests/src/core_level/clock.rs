@@ -60,7 +60,8 @@ impl NodeClock {
         self.skew.lock().offset_at_us(self.true_time.now_us()) / 1_000
     }
 
-    /// Marks a clock fault as started or ended, and clears `was_read_during_fault`.
+    /// Marks a clock fault as started or ended, and resets the flag that tracks whether the node has read the
+    /// faulty clock.
     pub(super) fn set_fault_active(&self, is_faulted: bool) {
         self.is_fault_active.store(is_faulted, Ordering::Relaxed);
         self.was_read_during_fault.store(false, Ordering::Relaxed);
@@ -71,8 +72,8 @@ impl NodeClock {
         self.was_read_during_fault.load(Ordering::Relaxed)
     }
 
-    /// Returns the wall time in Unix milliseconds. Unlike `wall_ms`, this does not set
-    /// `was_read_during_fault`.
+    /// Returns the wall time in Unix milliseconds, for the simulator's own use. Unlike `wall_ms`, this does
+    /// not count as the node having read its faulty clock.
     pub(super) fn peek_wall_ms(&self) -> u64 {
         let now_us = self.true_time.now_us();
         let wall_us = i64::try_from(START_UNIX_MS * 1_000 + now_us).unwrap_or(i64::MAX);

@@ -144,8 +144,8 @@ impl ReplicaClient for SimReplicaAccess {
 }
 
 impl RunningNode {
-    /// Returns, for each region, whether this node knows that the region's replicas have all writes in
-    /// `vector`.
+    /// Returns, for each region, whether its replicas of `partition` are known to have all writes in the
+    /// version vector `vector`.
     pub(super) fn replication_coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
         let context = &self.context;
         let is_covered_locally = covers(&context.engine.advertised_vector(partition), vector);

@@ -8,8 +8,9 @@ use crate::plan::{NodeId, SessionId};
 use crate::record::{RegionFreshness, RunEvent};
 
 impl World {
-    /// Records, for each region, the time up to which `node` claims to have received all writes to the
-    /// partition of `session`. The API reports the same times when it serves a session that has no login.
+    /// Records how up to date `node` claims to be on the partition of `session`, so that the invariant checks
+    /// can verify the claim. For each region, the claim is the latest time at which the node had every write
+    /// that the region's replicas had. The API reports the same times for a session without a login.
     pub(super) fn record_claimed_freshness(&mut self, node: NodeId, session: SessionId) {
         let partition = self.client_sessions.partition_of_session(session);
         let now = self.true_time.elapsed();

@@ -37,7 +37,8 @@ struct MembershipProposal {
 #[derive(Default)]
 pub(super) struct SimRaft {
     committed_state: Arc<ClusterState>,
-    /// The `Membership` derived from `committed`, computed on first use.
+    /// The `Membership` that is derived from `committed_state`. It is computed on first use, and cleared when
+    /// the state changes.
     cached_membership: Option<Arc<Membership>>,
     pending_proposals: Vec<MembershipProposal>,
     /// Every replica that was ever removed. A replica stays in this set even if a later cluster state lists
@@ -70,8 +71,9 @@ impl SimRaft {
         }
     }
 
-    /// Completes the initial assignment of partitions to nodes, so that the run starts without rebalancing.
-    /// To do so, commits `Change::Synced` for every replica that has not yet reported having its data.
+    /// Completes the initial assignment of partitions to nodes, so that no rebalancing is in progress when
+    /// the run starts. Reports on behalf of each replica that it has its data, by committing
+    /// `Change::Synced`.
     pub(super) fn finish_initial_rebalancing(&mut self) {
         while let Some(next) = self.committed_state.layout().next {
             let Some(replica) = next.unsynced.first().copied() else { return };
@@ -176,8 +178,8 @@ impl World {
         up.iter().copied().find(reaches_majority)
     }
 
-    /// Makes at most one joining node an active member. The node must have the latest cluster state, and be
-    /// able to reach `leader`.
+    /// Promotes one joining node to an active member, if any is eligible. An eligible node has the latest
+    /// cluster state, and can reach `leader`.
     fn activate_joining_node(&mut self, leader: NodeId) {
         let state = self.raft.committed_state();
         let joining = state.nodes.values().filter(|node| node.state == Member::Joining);

@@ -88,7 +88,8 @@ impl Ord for ScheduledAction {
     }
 }
 
-/// The entire state of a core-level simulation: nodes, network, clients, faults and the event queue.
+/// The entire state of a simulation of the nodes' core logic: nodes, network, clients, faults and the event
+/// queue.
 struct World {
     plan: Arc<Plan>,
     true_time: SimTime,
@@ -104,8 +105,8 @@ struct World {
     client_sessions: ClientSessions,
     fault_tracker: FaultTracker,
     observer: Observer,
-    /// Whether the final comparison of replicas has begun. From then on, nodes stop expiring idle sessions,
-    /// so that their records do not change.
+    /// Whether the end-of-run check that replicas are identical has begun. From then on, nodes stop expiring
+    /// idle sessions, so that their records do not change.
     is_in_comparison_phase: bool,
     /// Whether the run has ended, which stops the event loop.
     has_run_ended: bool,
@@ -178,7 +179,8 @@ impl World {
         self.schedule_at_us(self.true_time.now_us() + delay_us, action);
     }
 
-    /// Schedules `action` to run at the simulated time `at_us`.
+    /// Schedules an action to run at the simulated time `due_at_us`, in microseconds since the start of the
+    /// run.
     fn schedule_at_us(&mut self, due_at_us: u64, act: impl FnOnce(&mut World) + Send + 'static) {
         self.scheduled_action_count += 1;
         // The event loop sleeps until the earliest action, so wake it if this action is earlier.
@@ -264,8 +266,8 @@ impl World {
         None
     }
 
-    /// Drops all nodes and pending actions. Returns the recorder and the elapsed simulated time in
-    /// microseconds.
+    /// Drops all nodes and pending actions at the end of a run. Returns the event recorder, which
+    /// `placeholder` replaces, and the elapsed simulated time in microseconds.
     fn tear_down(&mut self, placeholder: Recorder) -> (Recorder, u64) {
         self.event_queue.clear();
         self.machines.clear();
@@ -298,8 +300,8 @@ async fn run_event_loop(sim: &SharedWorld) {
     }
 }
 
-/// Derives a random seed from the plan's seed and `label`. Each use of randomness has its own label, so that
-/// its draws do not affect the others.
+/// Derives a random seed from the run's seed and `label`. Each component uses its own label, so that the
+/// components draw independent random numbers.
 fn derive_seed(plan: &Plan, label: &str) -> u64 {
     xxh3_64_with_seed(label.as_bytes(), plan.seed)
 }

@@ -13,7 +13,8 @@ use crate::plan::{LatencyRange, NetworkPartitionMode, NodeId, Plan};
 pub(super) enum Reachability {
     /// Messages are delivered.
     Reachable,
-    /// A network partition drops or delays the messages. `fault` is its index in the plan's list of faults.
+    /// A network partition drops or delays the messages. `fault_index` identifies the fault that caused the
+    /// partition.
     Blocked { fault: usize, mode: NetworkPartitionMode },
 }
 
@@ -24,7 +25,7 @@ pub(super) enum NetworkPartitionScope {
     Region(usize),
     /// Separates the listed nodes from all other nodes.
     Nodes(Vec<NodeId>),
-    /// Separates `left` from all other nodes, except that both sides can still reach `bridge`.
+    /// Separates `isolated_nodes` from all other nodes, except that both sides can still reach `bridge_node`.
     SplitExceptBridge { bridge: NodeId, left: Vec<NodeId> },
     /// Blocks only the messages that `from` sends to `to`.
     OneWay { from: NodeId, to: NodeId },
@@ -138,9 +139,9 @@ impl NetworkModel {
         sample_latency_in_range_us(self.intra_region_latency, rng)
     }
 
-    /// Decides randomly whether each active fault affects a message, and returns the index of the first fault
-    /// that does. `permille_of` returns a fault's probability in parts per thousand, or `None` to ignore the
-    /// fault.
+    /// Returns the index of an active fault that randomly hits one message, or `None` if no fault does. The
+    /// faults are tried in order. `permille_of` returns a fault's hit probability in parts per thousand, or
+    /// `None` to skip the fault.
     pub(super) fn sample_fault_for_message(
         &self,
         rng: &mut StdRng,

@@ -61,27 +61,26 @@ pub(super) struct RunningNode {
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) replication_core: ReplicationCore,
     pub(super) membership_sender: watch::Sender<Arc<Membership>>,
-    /// Whether the node is proposing `Change::Synced`, which reports that it has received the data of its
-    /// newly assigned partitions.
+    /// Whether the node is in the process of reporting to the cluster that it has received the data of its
+    /// newly assigned partitions (`Change::Synced`).
     pub(super) is_proposing_synced_change: bool,
-    /// Whether the node is asking other replicas if its idle sessions have expired, so that it can drop their
-    /// content.
+    /// Whether the node is currently expiring idle sessions. To do so, it confirms with the other replicas
+    /// that each session is idle, and then drops the session's content.
     pub(super) is_expiring_idle_sessions: bool,
     pub(super) rng: StdRng,
     pub(super) links_by_peer: BTreeMap<sojourn_node::session::ReplicaId, OpenLink>,
     pub(super) opened_link_count: u64,
-    /// The peak number of bytes buffered for any one peer since the observer last sampled this node. It is
-    /// updated after each local write.
+    /// The most replication data buffered for any one peer since this node's status was last recorded, in
+    /// bytes. It is updated after each local write.
     pub(super) peak_peer_buffer_bytes: u64,
-    /// The peers whose current link to this node was opened by the peer. This node does not dial such a peer
-    /// until that link closes.
+    /// The peers that opened the current replication link to this node. This node does not dial them until
+    /// that link closes.
     pub(super) peers_with_inbound_link: BTreeSet<sojourn_node::session::ReplicaId>,
     /// The peers that this node dials, each with the backoff before its next attempt, in milliseconds.
     pub(super) dial_backoff_ms_by_peer: BTreeMap<sojourn_node::session::ReplicaId, u64>,
 }
 
-/// An open replication connection to a peer. It maps the link ID that the replication logic uses to this
-/// node's end of the simulated connection.
+/// An open replication link to a peer. It maps the link's ID to this node's end of a simulated connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OpenLink {
     pub(super) id: u64,
@@ -105,7 +104,7 @@ pub(super) struct NodeContext {
 }
 
 impl RunningNode {
-    /// Returns the size of the largest per-peer buffer, in bytes.
+    /// Returns the largest amount of replication data that this node is buffering for any one peer, in bytes.
     pub(super) fn largest_peer_buffer_bytes(&self) -> u64 {
         let engine = &self.context.engine;
         let peers = self.replication_core.peer_states(self.context.env.clock.monotonic(), &**engine);

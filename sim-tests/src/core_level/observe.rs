@@ -20,7 +20,8 @@ use crate::record::{LOST_RECORD_HASH, NodeSample, ObservedState, RunEvent};
 
 const OBSERVATION_INTERVAL_US: u64 = 500_000;
 
-/// The observer reads each session on each node once in this many observation rounds.
+/// The number of observation rounds that it takes to read every session on a node. Each round reads a
+/// different subset of the sessions.
 const OBSERVATION_ROUNDS_PER_PROBE: u32 = 4;
 
 /// The state of the observer, which periodically records each node's status and sessions for the invariant
@@ -32,8 +33,8 @@ pub(super) struct Observer {
     /// The membership that each node had when it was last observed, with its hash. This avoids hashing an
     /// unchanged membership again.
     membership_hash_cache: BTreeMap<NodeId, (Arc<Membership>, u64)>,
-    /// The session reads that were started for the final comparison of replicas, by node and session. The
-    /// value is `true` once the read has finished.
+    /// For each node and session, whether the read for the end-of-run check that replicas are identical has
+    /// finished. An entry is added when the read starts.
     comparison_probe_completion: BTreeMap<(NodeId, SessionId), bool>,
 }
 
@@ -117,8 +118,8 @@ impl World {
         self.record_event(RunEvent::NodeSampled { node, sample });
     }
 
-    /// Returns a node and a session whose read for the final comparison of replicas has not finished, if
-    /// there is one.
+    /// Returns a node and a session that the end-of-run check of replicas is still waiting to read. Returns
+    /// `None` if all of its reads have finished.
     pub(super) fn find_unfinished_probe(&self) -> Option<(NodeId, SessionId)> {
         let mut compared = self.observer.comparison_probe_completion.iter();
         compared.find(|(_, has_result)| !**has_result).map(|(probe, _)| *probe)
@@ -177,8 +178,8 @@ impl World {
         }
     }
 
-    /// Records the state of `session` on `node`, after loading the session's record, policy or principal from
-    /// disk.
+    /// Records the state of `session` on `node` when that requires a disk read. The read loads the session's
+    /// record, or the policy and principal records that decide whether the session is valid.
     fn probe_session_from_disk(&mut self, node: NodeId, session: SessionId, key: Key) {
         let Some(running) = self.machine_mut(node).and_then(|machine| machine.running_process.as_ref())
         else {
@@ -213,7 +214,8 @@ impl World {
         });
     }
 
-    /// Returns whether the record in `node`'s memory now differs from `probed_state`.
+    /// Returns whether the record of `key` in `node`'s memory differs from `probed_state`, the state that an
+    /// earlier disk read returned.
     fn has_record_changed(&self, node: NodeId, key: Key, probed_state: Option<&bytes::Bytes>) -> bool {
         let running = self
             .machines
@@ -241,8 +243,8 @@ fn pair_with_running_node(machine: &SimMachine) -> Option<(&SimMachine, &super::
     Some((machine, machine.running_process.as_ref()?))
 }
 
-/// Returns the session state that a reader would see in an encoded record, and the record's hash. The hash is
-/// 0 only if the record is missing.
+/// Decodes a stored record into the session state that a client would see at `now_ms`, and returns it with
+/// the record's hash. The hash is 0 only if the record is missing.
 fn observed_state_and_hash(state: Option<&bytes::Bytes>, now_ms: u64) -> (ObservedState, u128) {
     match state {
         None => (ObservedState::Absent, 0),

@@ -24,7 +24,8 @@ use crate::run_error::RunError;
 /// How long the cluster may take to start.
 const STARTUP_TIMEOUT_MS: u64 = 20_000;
 
-/// How long to wait for in-flight requests before all faults are ended, in milliseconds.
+/// How long the simulator waits for clients to finish their requests before it ends all faults, in
+/// milliseconds.
 const REQUEST_DRAIN_TIMEOUT_MS: u64 = 4_500;
 
 /// How long clients may take to finish their queued requests after all faults have ended, in milliseconds.
@@ -36,7 +37,8 @@ const LIVENESS_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// requests again.
 const LIVENESS_SESSION_TTL_MS: u64 = 3_600_000;
 
-/// Runs the chaos, heal, liveness and comparison phases in order, and then ends the simulation.
+/// Runs a whole simulation: injects faults, waits for recovery, checks that new requests succeed, and
+/// compares the replicas. Then ends the run.
 pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), RunError> {
     let (chaos_ms, converge_ms_max) = {
         let world = sim.lock();
@@ -103,7 +105,8 @@ pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Sets the plan's limit on sessions per principal, if it has one, and waits until every node has the limit.
+/// Sets the limit on sessions per principal, if the simulation plan has such a limit. Waits until every node
+/// has applied the limit.
 async fn set_session_limit_policy(sim: &SharedWorld) -> Result<(), RunError> {
     let Some(sessions_max) = sim.lock().plan.shape.sessions_max else { return Ok(()) };
     let coordinator = sim
@@ -243,7 +246,8 @@ impl World {
         }
     }
 
-    /// Records the status of every running node, and that node's state of every session in the plan.
+    /// Reads every session of the workload from every running node, and records the results and each node's
+    /// status for the invariant checks.
     fn probe_all_sessions(&mut self) {
         for node in self.running_node_ids() {
             self.record_node_sample(node);
@@ -259,8 +263,8 @@ impl World {
 
     /// Returns whether every replication link has received a message within the last two heartbeat intervals.
     ///
-    /// A broken link looks open until its heartbeat timeout. A write with consistency `ALL` would fail during
-    /// that time, because it would get too few confirmations.
+    /// This detects broken links, which still look open until their heartbeat timeout. Until then, a write
+    /// with consistency `ALL` would fail.
     fn are_links_alive(&self) -> bool {
         self.machines.iter().filter_map(|machine| machine.running_process.as_ref()).all(|running| {
             let silence_max = 2 * Duration::from_millis(running.context.replication_config.heartbeat_ms);
@@ -285,7 +289,8 @@ impl World {
             .any(|running| running.is_expiring_idle_sessions)
     }
 
-    /// Returns a cluster member to which the node `running` has no replication link, if there is one.
+    /// Returns a cluster member that has no replication connection to the given running node, or `None` if
+    /// all are connected.
     fn find_unlinked_peer(&self, state: &ClusterState, running: &RunningNode) -> Option<NodeId> {
         let members = state.nodes.values().filter(|member| member.state != layout::MEMBER_STATE_REMOVED);
         let others =

@@ -14,8 +14,8 @@ use crate::record::{ObservedState, RunEvent};
 /// How often the simulator asks a node which regions have applied a revocation, until all regions have.
 const RECEIPT_POLL_INTERVAL_US: u64 = 50_000;
 
-/// A revocation that some regions have not applied yet. The simulator polls its receipt, which reports each
-/// region's progress.
+/// A session revocation that some regions have not applied yet. The simulator polls the node that accepted it
+/// for each region's progress.
 struct PendingReceipt {
     session: SessionId,
     partition: Partition,
@@ -86,8 +86,9 @@ impl World {
 }
 
 impl PendingReceipt {
-    /// Returns whether the revocation was lost, which is the case if the session is still live although the
-    /// node no longer waits for the revocation. A node stops waiting for a write that no replica has.
+    /// Returns whether the revocation was lost before it could be replicated. This is the case if the node
+    /// has no missing writes left to fetch, but the session is still live. A node gives up on a write that no
+    /// replica has.
     fn is_revocation_lost(&self, running: &RunningNode) -> bool {
         let engine = &running.context.engine;
         let Some(Some(record)) = engine.try_read(ClientSessions::session_key(self.session)) else {

@@ -153,10 +153,11 @@ impl World {
     }
 }
 
-/// Returns the timestamp of each log entry, in order.
+/// Returns the HLC timestamp of each log entry, in order. `last` is the highest timestamp that the node has
+/// seen.
 ///
-/// An entry that only touches a session or changes a counter contains no timestamp. Such an entry is assigned
-/// the next entry's timestamp minus one, or `last` if it is the final entry.
+/// Some entries, such as touches and counter updates, do not store a timestamp. For those, this returns the
+/// next entry's timestamp minus one, or `last` for the final entry.
 fn infer_timestamps(entries: &[Arc<LogEntry>], last: u64) -> Vec<u64> {
     let mut next = last + 1;
     let mut stamps: Vec<u64> = entries

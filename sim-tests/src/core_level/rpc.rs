@@ -22,8 +22,8 @@ use super::network::Reachability;
 use super::node::{NodeContext, parse_node_address};
 use crate::plan::NodeId;
 
-/// The delay before a node tries again to fetch its partial records, of which it has only some writes. The
-/// delay restarts whenever a new partial record appears.
+/// How long a node waits before it retries fetching its incomplete records from peers. A record is incomplete
+/// if the node has only some of its writes. The wait restarts whenever another incomplete record appears.
 const PARTIAL_RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 type WeakWorld = Weak<Mutex<World>>;
@@ -114,8 +114,8 @@ pub(super) async fn fetch_records_from_replica(
     decode_fetch_response(replica, &keys, response, |key| context.engine.partition(&key)).ok()
 }
 
-/// Transfers a partition's records from a peer. Returns the writes that the transfer delivered, or `None` if
-/// it was interrupted.
+/// Copies a partition's records from the replica `from`. Returns the IDs (dots) of the writes that were
+/// copied, or `None` if the transfer was interrupted.
 async fn transfer_partition(
     weak_world: &WeakWorld,
     context: &NodeContext,
@@ -183,8 +183,8 @@ impl World {
         );
     }
 
-    /// Starts checking that another replica has all of this node's records of `partitions`. A node runs this
-    /// check before it deletes partitions that it has handed over.
+    /// Starts a background check that another replica has all records that this node stores in `partitions`.
+    /// The node runs this check before it deletes partitions that have moved to other nodes.
     pub(super) fn start_record_comparison(&mut self, process: (NodeId, u64), partitions: Vec<Partition>) {
         let weak_world = self.weak_handle();
         let Some(running) = self.running_node(process) else { return };
@@ -212,8 +212,8 @@ impl World {
         );
     }
 
-    /// Spawns the task that fetches the full state of partial records, of which the node has received only
-    /// some writes.
+    /// Spawns the task that repairs incomplete records by fetching their full state from peers. A record is
+    /// incomplete if the node has only some of its writes.
     pub(super) fn spawn_partial_record_fetcher(&self, context: &Arc<NodeContext>) {
         let weak_world = self.weak_handle();
         let spawn = context.env.spawn.clone();
@@ -281,8 +281,9 @@ async fn run_idle_expiry_task(weak_world: WeakWorld, context: Arc<NodeContext>) 
     }
 }
 
-/// Records whether the node is expiring idle sessions. Returns `false` and changes nothing once the final
-/// comparison of replicas has begun, because replicas must not change during the comparison.
+/// Sets the node's `is_expiring_idle_sessions` flag, and returns `true`. Once the end-of-run check that
+/// replicas are identical has begun, returns `false` instead, because expiry would change the replicas during
+/// that check.
 fn try_set_expiring_idle_sessions(weak_world: &WeakWorld, context: &NodeContext, is_expiring: bool) -> bool {
     let Some(sim) = weak_world.upgrade() else { return false };
     let mut world = sim.lock();
@@ -313,8 +314,8 @@ async fn fetch_full_records(
 }
 
 impl World {
-    /// Proposes `Change::Synced`, which reports that the node has all the data that `layout_version` assigns
-    /// to it. Does nothing if such a proposal is already in progress.
+    /// Spawns a task that reports to the cluster (`Change::Synced`) that the node has the data of all
+    /// partitions assigned to it in `layout_version`. Does nothing if such a report is already in progress.
     pub(super) fn report_layout_synced(
         &mut self,
         process: (NodeId, u64),
@@ -344,8 +345,8 @@ impl World {
     }
 }
 
-/// Fetches the full state of every incomplete record in `partitions`, persists the records, and then proposes
-/// `Change::Synced`. Returns `None` if any step fails.
+/// Fetches the missing data of the incomplete records in `partitions`, and persists it. Then reports to the
+/// cluster that this node has all of its data (`Change::Synced`). Returns `None` if any step fails.
 async fn try_report_layout_synced(
     weak_world: &WeakWorld,
     context: &NodeContext,

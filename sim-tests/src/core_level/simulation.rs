@@ -8,8 +8,7 @@ use crate::record::RunOutcome;
 use crate::recorder::Recorder;
 use crate::run_error::RunError;
 
-/// Runs a simulation plan at the core level, which simulates only the nodes' core logic, without gRPC or
-/// Raft.
+/// Runs the simulation that `plan` describes, using only the nodes' core logic, without gRPC or Raft.
 pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
     // With a paused clock, tokio jumps to the next timer as soon as all tasks are idle. The seed makes
     // `select!` deterministic.
@@ -22,8 +21,8 @@ pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunErro
     outcome
 }
 
-/// Bootstraps the cluster, and then runs the simulation's phases (chaos, heal, liveness and comparison)
-/// concurrently with the event loop.
+/// Bootstraps the cluster, and then runs the workload, the faults and the final checks concurrently with the
+/// event loop.
 async fn run_simulation(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
     let sim = World::new(plan, recorder);
     {

@@ -217,8 +217,8 @@ async fn announce_address(
     }
 }
 
-/// Locks the simulation's `World`, and runs `action` on it. Fails if the run has ended, the node has stopped
-/// or restarted since `generation`, or `action` returns `None`.
+/// Locks the simulation's `World` and runs `action` on it, if the node process that `generation` identifies
+/// is still alive. Fails if that process is gone, the run has ended, or `action` returns `None`.
 fn with_world_if_process_current<T>(
     weak_world: &Weak<Mutex<World>>,
     (node, generation): (NodeId, u64),
@@ -271,8 +271,8 @@ pub(super) fn replication_config(shape: &ClusterShape) -> ReplicationConfig {
 }
 
 impl World {
-    /// Builds the `RunningNode` of a node that has opened its engine. Then starts its replication state
-    /// machine and background tasks, and dials its peers.
+    /// Completes a node's startup after its storage engine has opened. Creates the `RunningNode`, starts
+    /// replication and the background tasks, and dials the peers.
     fn finish_node_startup(
         &mut self,
         context: Arc<NodeContext>,

@@ -13,7 +13,7 @@ use tokio::task::AbortHandle;
 
 use crate::plan::LatencyRange;
 
-/// The number of stored task handles at which a `TaskGroup` discards the handles of finished tasks.
+/// When a `TaskGroup` stores this many task handles, it discards the handles of finished tasks.
 const HANDLE_PRUNE_THRESHOLD: usize = 64;
 
 /// The latency model of a node's disk.

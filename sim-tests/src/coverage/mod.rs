@@ -56,8 +56,8 @@ impl FaultCoverage {
         self.run_counts_by_fault_class.values().map(|counts| counts.runs_injected).sum()
     }
 
-    /// Returns `(covered, possible)` counts of pairs of fault kinds. A pair is covered if both kinds had an
-    /// effect in the same run. The possible pairs are those that the simulation `level` supports.
+    /// Returns how many pairs of fault kinds have been tested together, and how many such pairs exist at the
+    /// simulation `level`. A pair counts as tested if both kinds had an effect in the same run.
     #[must_use]
     pub fn covered_and_possible_pair_counts(&self, level: Level) -> (usize, usize) {
         let classes = supported_fault_classes(level).count();

@@ -6,18 +6,20 @@
 use super::file::DrillFile;
 use crate::plan::{Action, ClusterShape, IdChoice, PlannedFault, PlannedOperation, SessionId, TokenChoice};
 
-/// The maximum number of faults during which logout propagation is measured. Each measurement adds many
-/// requests, so this limit bounds the size of a plan.
+/// The maximum number of faults during which a drill tests how long a logout takes to reach all regions. Each
+/// test adds many requests, so this limit bounds the size of the simulation plan.
 const FAULTS_WITH_LOGOUT_PROBES_MAX: usize = 16;
-/// How long before its logout a test session is created, so that it has time to replicate to every region.
+/// How long a test session exists before it is logged out. This gives the session time to replicate to every
+/// region.
 const SESSION_AGE_AT_LOGOUT_MS: u64 = 2_000;
 /// How long after the start of a fault the test session is logged out.
 const LOGOUT_DELAY_AFTER_FAULT_START_MS: u64 = 100;
-/// How long clients keep trying the logged-out session after the fault ends. If there is no fault, this time
-/// counts from the logout.
+/// How long after a fault ends clients continue to check whether a logged-out test session is still accepted.
+/// For a logout with no fault, this time counts from the logout.
 const PROBING_AFTER_FAULT_END_MS: u64 = 10_000;
-/// The delay between a logout and the first request that tries the session again. The interval between such
-/// requests then doubles until it reaches `STEADY_PROBE_INTERVAL_MS`.
+/// The delay between a logout and the first probe, which is a request that checks whether the session is
+/// still accepted. The interval between probes then doubles until it reaches
+/// `STEADY_LOGOUT_PROBE_INTERVAL_MS`.
 const FIRST_PROBE_DELAY_MS: u64 = 20;
 const STEADY_PROBE_INTERVAL_MS: u64 = 250;
 /// The approximate maximum number of requests that each region sends with one logged-out session. During a
@@ -30,9 +32,9 @@ pub(crate) fn is_logout_probe_client(shape: &ClusterShape, client: u16) -> bool 
     usize::from(client) + shape.regions.len() >= usize::from(shape.clients)
 }
 
-/// Plans the requests that measure logout propagation. At the start of the run and of each fault, every
-/// region logs out a test session, and all regions then keep trying that session. Adds the required clients
-/// and sessions to `shape`.
+/// Generates the requests that measure how long a logout takes to reach all regions. At the start of the run
+/// and of each fault, each region logs out a test session. Clients in all regions then repeatedly check
+/// whether that session is still accepted. Adds these clients and sessions to `shape`.
 pub(super) fn generate_logout_probes(
     file: &DrillFile,
     faults: &[PlannedFault],
@@ -80,8 +82,9 @@ pub(super) fn generate_logout_probes(
     operations
 }
 
-/// Returns the times and actions of the requests with which each region tries a session after its logout.
-/// Most are reads. Some extend the idle timeout, as a thief would to keep the session from expiring.
+/// Returns the time and action of each request that checks whether a logged-out session is still accepted.
+/// Most requests are reads. Some extend the session's idle timeout, as an attacker with a stolen cookie
+/// would.
 fn logout_probe_schedule(logout_ms: u64, duration_ms: u64, idle_timeout_ms: u64) -> Vec<(u64, Action)> {
     let interval_ms_max = STEADY_PROBE_INTERVAL_MS.max(duration_ms / PROBES_PER_SESSION_AND_REGION_MAX);
     let mut probes = Vec::new();

@@ -63,7 +63,11 @@ fn parses_every_fault_kind() {
         let drill = Drill::parse(&text).unwrap_or_else(|error| panic!("{kind}: {error}"));
         let plan = drill.plan_for_seed(0);
         assert_eq!(plan.fault_classes().collect::<Vec<_>>(), [*class]);
-        assert_eq!(serde_json::to_value(class).unwrap(), kind, "one name in plans and in drills");
+        assert_eq!(
+            serde_json::to_value(class).unwrap(),
+            kind,
+            "plans and drills must use the same fault name"
+        );
         if let Fault::ClockStep { by_ms, .. } = plan.faults[0].fault {
             assert_eq!(by_ms, -6 * 3_600_000);
         }
@@ -250,7 +254,10 @@ fn the_exposure_window_is_as_long_as_the_partition() {
         "{lines:?}"
     );
     let (millis, unit) = window(&lines[1]);
-    assert!(unit == "ms" && millis < 100.0, "without a fault it is about the link's latency: {lines:?}");
+    assert!(
+        unit == "ms" && millis < 100.0,
+        "without faults, exposure must be near the link latency: {lines:?}"
+    );
 
-    assert_eq!(exposure("").len(), 1, "a drill without faults reports no exposure during faults");
+    assert_eq!(exposure("").len(), 1, "a drill without faults must report no exposure during faults");
 }

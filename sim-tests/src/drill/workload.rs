@@ -15,7 +15,7 @@ const USER_PAUSE_MS: u64 = 500;
 struct SimulatedUser {
     usual_client: u16,
     current_session: SessionId,
-    /// The earliest time at which the user sends a request with the current session.
+    /// The earliest time, in milliseconds, at which this user may send a request for the current session.
     session_usable_from_ms: u64,
 }
 

@@ -56,7 +56,7 @@ impl HostClock {
         self.skew.lock().offset_at_ms(self.elapsed_ms())
     }
 
-    /// Returns whether the wall clock was read since it was last changed.
+    /// Returns whether the wall clock has been read since its offset or drift was last changed.
     pub(crate) fn was_read_since_change(&self) -> bool {
         self.skew.lock().was_read_since_change
     }
@@ -81,8 +81,8 @@ impl Clock for HostClock {
         (START_UNIX_MS + now_ms).saturating_add_signed(skew.offset_at_ms(now_ms))
     }
 
-    /// Returns the simulated time since the start of the run. Falls back to the recorder's time while a host
-    /// is being dropped, because the `turmoil` simulator's clock is unavailable then.
+    /// Returns the simulated time since the start of the run. While a host is being dropped, the `turmoil`
+    /// simulator's clock is unavailable, so this returns the event recorder's last known time instead.
     fn monotonic(&self) -> Duration {
         let recorder_time = Duration::from_micros(self.recorder.now_us());
         turmoil::in_simulation().then(turmoil::sim_elapsed).flatten().unwrap_or(recorder_time)

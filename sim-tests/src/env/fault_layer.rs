@@ -24,13 +24,13 @@ pub(crate) struct HostId(pub(crate) u16);
 /// The effect of a fault on the messages from one host to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LinkEffect {
-    /// Messages are dropped. The `turmoil` network simulator drops them, and this layer only tracks the
-    /// fault.
+    /// Messages are dropped. This variant only tracks the fault; the `turmoil` network simulator does the
+    /// dropping.
     Drop,
     /// Messages are held back until the fault ends.
     HoldBack,
-    /// Messages have extra latency. The `turmoil` network simulator adds the latency, and this layer only
-    /// tracks the fault.
+    /// Messages have extra latency. This variant only tracks the fault; the `turmoil` network simulator adds
+    /// the latency.
     Delay,
 }
 
@@ -98,7 +98,7 @@ impl NetworkFaultLayer {
         id
     }
 
-    /// Makes the host called `name` listen on `port`, beginning with its next start.
+    /// Changes the port of the host called `name`. The host listens on the new port the next time it starts.
     pub(crate) fn change_host_port(&self, name: &str, port: u16) {
         self.state.lock().changed_ports_by_host.insert(name.to_owned(), port);
     }
@@ -230,8 +230,8 @@ impl NetworkFaultLayer {
         self.mark_link_faults_effective((connection.local_host, connection.peer_host));
     }
 
-    /// Adds a read of `bytes` bytes to the run's trace hash. Returns a retransmission delay if the data is
-    /// randomly chosen for packet loss.
+    /// Records a socket read of `bytes` bytes in the hash that verifies that runs are deterministic. If
+    /// packet loss is active and randomly hits this read, returns the retransmission delay to apply.
     pub(super) fn record_read_and_sample_loss(
         &self,
         connection: &ConnectionEnd,
@@ -255,7 +255,8 @@ impl NetworkFaultLayer {
             .is_some_and(|effects| effects.values().any(|effect| *effect == LinkEffect::HoldBack))
     }
 
-    /// Records that every fault on `link` has had an effect. Called when a message uses the link.
+    /// Records that the faults that are active on `link` have affected a message. Called whenever a message
+    /// is sent over the link.
     fn mark_link_faults_effective(&self, link: DirectedLink) {
         let mut state = self.state.lock();
         let faults: Vec<usize> = state

@@ -26,7 +26,8 @@ impl HostFreezer {
         }
     }
 
-    /// Returns whether any task tried to run since the host was last frozen.
+    /// Returns whether any task tried to run, and had to wait, during the host's current or most recent
+    /// freeze.
     pub(crate) fn was_any_task_blocked(&self) -> bool {
         self.was_any_task_blocked.load(Ordering::Relaxed)
     }

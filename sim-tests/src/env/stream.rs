@@ -23,7 +23,8 @@ pub(crate) struct SimStream {
     connection: Arc<ConnectionEnd>,
     /// Bytes read from `inner` but not yet returned to the caller.
     read_buffer: BytesMut,
-    /// Delays the buffered bytes, to simulate the retransmission of a lost segment.
+    /// A timer that withholds the bytes in `read_buffer` from the reader, to simulate the retransmission of a
+    /// lost TCP segment.
     retransmit_delay: Option<Pin<Box<Sleep>>>,
 }
 
@@ -37,7 +38,8 @@ impl SimStream {
         if self.connection.is_reset() { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
     }
 
-    /// Reads from the underlying stream into `read_buffer`. The buffer stays empty at the end of the stream.
+    /// Reads from the underlying stream into `read_buffer`. An empty buffer after a successful read means end
+    /// of stream.
     fn poll_fill_buffer(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut bytes = [0; BYTES_PER_READ_MAX];
         let mut buffer = ReadBuf::new(&mut bytes);

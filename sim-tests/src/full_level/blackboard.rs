@@ -12,7 +12,7 @@ use crate::known_ids::KnownSessionIds;
 use crate::plan::{NodeId, SessionId};
 use crate::record::IdVersion;
 
-/// The current phase of a full-level run, including startup.
+/// The current phase of a simulation run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RunPhase {
     /// Nodes join the cluster, and clients connect.
@@ -22,15 +22,15 @@ pub(super) enum RunPhase {
         /// The simulated time at which fault injection and the planned requests began, in microseconds.
         started_at_us: u64,
     },
-    /// All faults end, and the replicas converge.
+    /// The phase in which all faults are ended, and the simulator waits for the replicas to converge.
     Heal,
-    /// New requests must succeed in every region.
+    /// The phase after recovery in which clients check that new requests succeed in every region.
     Liveness,
     /// Every session is read on every node, to check that the replicas are identical.
     Comparison,
 }
 
-/// The next step of the simulated operator who backs up the namespace and later restores it.
+/// The step that the simulated backup client should perform next: create a backup, restore it, or do nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BackupStep {
     Create {
@@ -56,8 +56,8 @@ pub(super) struct NodeStatusReport {
     /// The total size of the replicated writes that the node has not applied yet, because their timestamps
     /// are too far in the future.
     pub(super) deferred_write_bytes: u64,
-    /// The number of partitions that the node is handing over, and for which some new replica has not yet
-    /// confirmed that it has the data.
+    /// The number of partitions that are moving off this node, and whose new replicas have not all confirmed
+    /// that they have the data.
     pub(super) unconfirmed_handover_count: u32,
 }
 
@@ -67,9 +67,9 @@ pub(super) struct KnownSession {
     pub(super) id_versions: KnownSessionIds,
     pub(super) secret_ids_by_version: BTreeMap<IdVersion, Secret>,
     pub(super) partition: u16,
-    /// The causal token that any client received most recently.
+    /// The session's most recent causal token, from a response to any client.
     pub(super) newest_causal_token: CausalToken,
-    /// The causal token that each client received most recently.
+    /// The most recent causal token that each client received for this session, by client index.
     pub(super) causal_tokens_by_client: BTreeMap<u16, CausalToken>,
 }
 
@@ -96,8 +96,8 @@ impl KnownSession {
 
 /// The state that all simulated hosts share directly in memory, without using the simulated network.
 pub(super) struct SharedRunState {
-    /// The number of sessions in the plan. Sessions with higher numbers are created after the faults have
-    /// ended, to check that the cluster serves requests again.
+    /// The number of sessions in the planned workload. The check after recovery creates extra sessions, which
+    /// are numbered from this value upward.
     pub(super) planned_session_count: u32,
     pub(super) phase: watch::Sender<RunPhase>,
     /// The region that an overload fault currently targets, if any.
@@ -126,7 +126,7 @@ pub(super) struct RunProgress {
     pub(super) regions_done_with_liveness_check: usize,
     /// The Redis keys of the simulated web sessions that were logged out.
     pub(super) logged_out_redis_keys: Vec<String>,
-    /// The number of regions that have verified that no key in `logged_out_redis_keys` exists again.
+    /// The number of regions that have checked that no logged-out Redis session was resurrected.
     pub(super) regions_done_with_redis_logout_check: usize,
     /// The number of regions whose Redis clients have finished their planned workload.
     pub(super) regions_done_with_redis_workload: usize,
@@ -138,8 +138,8 @@ pub(super) struct RunProgress {
     /// The running nodes that are not cluster members, such as a node with a cloned disk. Redis clients never
     /// connect to them.
     pub(super) non_member_nodes: BTreeSet<NodeId>,
-    /// For each node, the sessions that the final comparison of replicas could not read yet. A node has no
-    /// entry before the first attempt.
+    /// For each node, the sessions that could not be read from it yet, for the end-of-run check that replicas
+    /// are identical. A node has no entry before the first attempt.
     pub(super) unread_sessions_by_node: BTreeMap<NodeId, Vec<SessionId>>,
     pub(super) successful_load_request_count: u64,
     /// The membership changes that the simulated operator has yet to commit, oldest first.
@@ -151,7 +151,8 @@ pub(super) struct RunProgress {
 }
 
 impl RunProgress {
-    /// Returns whether the final comparison of replicas has read every session that `node` stores.
+    /// Returns whether the end-of-run check that replicas are identical has read every session that `node`
+    /// stores.
     pub(super) fn is_comparison_complete(&self, node: NodeId) -> bool {
         self.unread_sessions_by_node.get(&node).is_some_and(Vec::is_empty)
     }
@@ -170,7 +171,7 @@ impl SharedRunState {
         }
     }
 
-    /// Returns the plan's sessions that have been created so far.
+    /// Returns the sessions of the planned workload that clients have created so far.
     pub(super) fn created_planned_sessions(&self) -> Vec<(SessionId, KnownSession)> {
         let state = self.progress.lock();
         let planned = state.known_sessions.range(..SessionId(self.planned_session_count));
@@ -198,7 +199,8 @@ impl SharedRunState {
     }
 }
 
-/// Decodes the partition of a causal token, which is the varint after the version byte.
+/// Returns the number of the partition that a causal token refers to. The token stores this number as a
+/// varint after its version byte.
 fn token_partition(token: &CausalToken) -> u16 {
     let mut partition = 0;
     for (byte, shift) in token.as_bytes().iter().skip(1).zip((0_u32..).step_by(7)) {

@@ -12,7 +12,7 @@ use crate::interpose::with_seeded_randomness;
 
 /// The ID of the simulated cluster.
 pub(super) const CLUSTER_ID: &str = "sim";
-/// The name in the certificate of the clients that send the plan's requests.
+/// The client name in the TLS certificate of the clients that send the simulated workload.
 pub(super) const CLIENT_NAME: &str = "sim";
 /// The random seed for generating keys and signatures. It is the same in every run, so that the lengths of
 /// the certificates do not vary between runs.
@@ -138,12 +138,12 @@ impl ClusterCa {
     }
 }
 
-/// Parses `certificate` on another thread, so that the parser builds its lookup tables there. This keeps runs
-/// deterministic.
+/// Parses `certificate` on a separate thread, so that the parser's one-time initialization does not make runs
+/// nondeterministic.
 ///
-/// The parser builds these hash maps once per process, and each new hash map changes the seeds of later hash
-/// maps on the same thread. If that happened on the simulation's thread, the first run in a process would
-/// differ from later runs.
+/// The parser builds hash maps on first use, and each new hash map changes the seeds of later hash maps on
+/// the same thread. If that happened on the simulation's thread, the first run in a process would differ from
+/// later runs.
 fn warm_up_certificate_parser(certificate: Vec<u8>) {
     let parse = move || drop(PeerIdentity::from_certificate(&certificate, CLUSTER_ID));
     // Only the side effect matters, so the result is ignored.

@@ -9,12 +9,13 @@ use tonic::{Code, Status};
 use crate::plan::{Action, INITIAL_ATTRIBUTE, value_written_by_operation};
 use crate::record::{IdVersion, ObservedContent, ObservedState};
 
-/// The namespace of all planned sessions.
+/// The namespace of all sessions in the simulated workload.
 pub(super) const NAMESPACE: &str = "sim";
 const COUNTER_NAME: &str = "n";
 const SET_NAME: &str = "s";
 
-/// Returns the changes that an operation writes, or `None` if `action` does not change session content.
+/// Returns the session changes that `action` writes, or `None` if the action does not change session content.
+/// Attribute values are derived from `operation_index`.
 pub(super) fn changes_for_action(action: Action, operation_index: usize) -> Option<Changes> {
     let changes = Changes::new();
     Some(match action {
@@ -58,8 +59,8 @@ pub(super) fn proto_changes_for_action(action: Action, operation_index: usize) -
     Some(changes)
 }
 
-/// Converts a `Session` from the client library to the form that the invariant checks use. `id` is the
-/// session ID that the read sent, or `None` if a rotation has replaced that ID.
+/// Converts a `Session` from the client library to the form that the invariant checks use. `current_id`
+/// identifies the session ID that the read sent. It is `None` if a rotation has replaced that ID.
 pub(super) fn observed_content(session: &Session, current_id: Option<IdVersion>) -> ObservedContent {
     let text = |(name, value): (&String, &Value)| (name.clone(), to_lossy_string(value.as_bytes()));
     let members = session.sets.get(SET_NAME).into_iter().flatten();
@@ -74,8 +75,9 @@ pub(super) fn observed_content(session: &Session, current_id: Option<IdVersion>)
     }
 }
 
-/// Converts the response to a `Get` request to the session state that the invariant checks use. `id` is the
-/// session ID that the request sent. Returns `None` for errors that reveal nothing about the session.
+/// Converts the response to a `Get` request into the session state that the invariant checks use. `id`
+/// identifies the session ID that the request sent. Returns `None` for an error that does not show the
+/// session's state, such as a timeout.
 pub(super) fn observed_state(
     response: Result<pb::GetResponse, Status>,
     id: IdVersion,

@@ -25,8 +25,8 @@ use crate::record::RunOutcome;
 use crate::recorder::{Recorder, SharedRecorder};
 use crate::run_error::RunError;
 
-/// Runs a simulation plan at the full level, which uses whole nodes and the real client library. The calling
-/// thread must not have used any randomness yet, or the run would not be reproducible.
+/// Runs the simulation that `plan` describes, using complete nodes and the real client library. Call this on
+/// a thread that has not used any randomness yet. Otherwise, the run is not reproducible.
 pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
     interpose::intercept_time_and_randomness(plan.seed).map_err(RunError)?;
     let shared_recorder = SharedRecorder::new(recorder);

@@ -53,8 +53,8 @@ pub(super) struct SimNode {
     pub(super) recorded_state: Mutex<NodeState>,
     /// When the simulator last noticed that the process had exited, in microseconds.
     pub(super) exited_at_us: AtomicU64,
-    /// Signals a graceful shutdown. The node's processes are numbered by `start_count`, and a process shuts
-    /// down once the value in this channel reaches its number.
+    /// Requests a graceful shutdown. The value is the `start_count` of the process that must stop, so that a
+    /// process started later ignores the request.
     pub(super) shutdown_sender: watch::Sender<u32>,
     pub(super) recorder: SharedRecorder,
     pub(super) fault_layer: NetworkFaultLayer,

@@ -21,8 +21,8 @@ use crate::record::{NodeSample, NodeState, ObservedState, RunEvent};
 pub(super) const OBSERVER_HOST: &str = "observer";
 /// The interval between status polls of a ready node while faults are being injected.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(2_000);
-/// The interval between status polls outside fault injection, or while a node is not ready. The operator task
-/// checks for queued membership changes at the same interval.
+/// The interval between polls of a node's status when the node is not ready, or when the run is not in its
+/// fault injection phase. Queued membership changes are also polled at this interval.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The time limit for reading one session's state from a node, in microseconds. The read may have to try
@@ -156,8 +156,8 @@ async fn probe_next_session(
     }
 }
 
-/// Reads sessions from `node` for the final comparison of replicas, and returns those that could not be read.
-/// The first call reads all sessions, and later calls retry only the failed reads.
+/// Reads sessions from `node` for the end-of-run check that replicas are identical. Returns the sessions that
+/// could not be read. The first call reads all sessions, and later calls retry only the failed reads.
 async fn probe_unread_sessions(
     blackboard: &SharedRunState,
     node: &SimNode,
@@ -175,9 +175,11 @@ async fn probe_unread_sessions(
     unread
 }
 
-/// Reads a session on `node` and records its state. Returns `false` if the read failed.
+/// Reads a session on `node` and records its state for the invariant checks. Returns `false` if the read
+/// failed.
 ///
-/// A node without a replica of the session's partition is skipped, because it would forward the read.
+/// If the node has no replica of the session, skips the read and returns `true`, because the node would
+/// forward the request.
 async fn probe_session(
     blackboard: &SharedRunState,
     node: &SimNode,
@@ -204,8 +206,8 @@ async fn probe_session(
     true
 }
 
-/// Tries the session's known IDs until one reveals the session's state. Returns `None` if the node fails,
-/// forwards the read, or takes too long.
+/// Reads a session's state from `node`. Rotations change a session's ID, so this tries each known ID until
+/// one is accepted. Returns `None` if the node fails, forwards the read, or takes too long.
 async fn read_session_state(
     blackboard: &SharedRunState,
     node: &SimNode,
@@ -241,7 +243,8 @@ async fn read_session_state(
     Some(fallback)
 }
 
-/// Returns whether reading the session with another of its IDs could give a result other than `observed`.
+/// Returns whether the read result `observed` may only mean that the read used an outdated session ID. This
+/// is the case if the session was not found, or if the ID was rejected as rotated.
 fn depends_on_presented_id(observed: &ObservedState) -> bool {
     matches!(observed, ObservedState::Absent | ObservedState::IdRotated)
 }

@@ -17,12 +17,12 @@ const CLIENT_FINISH_TIMEOUT_MS: u64 = 90_000;
 const HEAL_TIMEOUT_MS: u64 = 120_000;
 const LIVENESS_PHASE_TIMEOUT_MS: u64 = 60_000;
 const COMPARISON_PHASE_TIMEOUT_MS: u64 = 60_000;
-/// How long the run continues at its end, so that the change feed can deliver its remaining events. It
-/// exceeds the client library's retry delay of two seconds.
+/// How long the simulation keeps running after its last phase, so that the change feed can deliver its
+/// remaining events. This is longer than the client library's retry delay of two seconds.
 const CHANGE_FEED_DRAIN_WAIT_MS: u64 = 4_000;
 
-/// Runs the startup, chaos, heal, liveness and comparison phases in order. Stops at the first invariant
-/// violation.
+/// Runs a whole simulation: starts the cluster, injects faults, waits for recovery, checks that new requests
+/// succeed, and compares the replicas. Stops at the first invariant violation.
 pub(super) fn run_all_phases(world: &mut World) -> Result<(), RunError> {
     // Each region has one additional client, for the liveness phase.
     let expected_clients = usize::from(world.plan.shape.clients) + world.plan.shape.regions.len();
@@ -132,7 +132,8 @@ fn verify_recovery(world: &mut World) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Steps the simulation until `condition` is true or an invariant is violated. Returns `false` on timeout.
+/// Advances the simulation until `condition` is true or an invariant is violated. Returns `false` if
+/// `timeout_ms` of simulated time passes first.
 fn step_until(
     world: &mut World,
     timeout_ms: u64,
@@ -155,7 +156,8 @@ fn are_all_members_ready(world: &World) -> bool {
     world.member_nodes().iter().all(|node| node.state() == NodeState::Up)
 }
 
-/// Returns whether all members are ready and have reported identical partition digests since `since_us`.
+/// Returns whether all cluster members are ready, and all replicas of each partition have the same digest.
+/// Only status reports received after `since_us` count.
 ///
 /// If `require_records` is true, at least one member must also store a record. Pass `false` if all sessions
 /// may have expired.
@@ -173,7 +175,8 @@ fn has_converged(world: &World, since_us: u64, require_records: bool) -> bool {
         && (!require_records || reports.iter().any(|report| report.record_count > 0))
 }
 
-/// Returns whether the final comparison of replicas has read every session on every member.
+/// Returns whether the end-of-run check that replicas are identical has read every session on every cluster
+/// member.
 fn is_comparison_complete_on_all_members(world: &World) -> bool {
     let members = world.member_nodes();
     let state = world.shared_state.progress.lock();

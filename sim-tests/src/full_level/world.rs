@@ -35,9 +35,9 @@ const IN_FLIGHT_TCP_SEGMENTS_MAX: usize = 4_096;
 /// Whether a node is configured with this cluster's secret key, or with the key of a different cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClusterKeyChoice {
-    /// The key of this cluster.
+    /// The node uses this cluster's secret key.
     ThisCluster,
-    /// The key of a different cluster.
+    /// The node uses the secret key of a different cluster, so this cluster must reject it.
     OtherCluster,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct World {
     /// The name and region index of each host, indexed by `HostId`. The observer's host, which monitors all
     /// nodes, has no region.
     host_names_and_regions: Vec<(String, Option<usize>)>,
-    /// The nodes that an active fault has reserved for its exclusive use. Other faults skip these nodes.
+    /// The nodes that an injected fault currently controls. Other faults skip these nodes.
     pub(super) nodes_reserved_by_faults: BTreeSet<NodeId>,
     /// The links between hosts on which the network simulator currently drops all messages.
     partitioned_links: BTreeSet<DirectedLink>,
@@ -240,8 +240,8 @@ impl World {
         self.turmoil_sim.bounce(node.name.as_str());
     }
 
-    /// Restarts the nodes that exited with an error, as a process supervisor would. Skips the nodes that an
-    /// active fault has reserved.
+    /// Restarts the nodes that exited with an error, as a process supervisor would. Skips any node that an
+    /// injected fault currently controls.
     pub(super) fn restart_failed_nodes(&mut self) {
         let has_delay_elapsed = |node: &SimNode| {
             self.now_us() > node.exited_at_us.load(Ordering::Relaxed) + SUPERVISOR_RESTART_DELAY_US
@@ -267,9 +267,9 @@ impl World {
 
     /// Stops a node's tasks and resets its connections, as the OS does when a process exits.
     ///
-    /// The connections are reset first, in a fixed order, so that nothing that a task sends while being
-    /// dropped is delivered. Such messages would make runs nondeterministic, because tokio drops tasks in an
-    /// order that depends on how many tasks the simulator has spawned before.
+    /// The connections are reset first, in a fixed order, to keep runs deterministic. Otherwise, tasks could
+    /// still send messages while they are dropped, and tokio's drop order depends on how many tasks the
+    /// simulator has spawned before.
     fn kill_process(&mut self, node: &SimNode) {
         for host in self.all_hosts() {
             self.fault_layer.reset_connections(node.host, host);
@@ -298,7 +298,7 @@ impl World {
         self.partitioned_links.retain(|(from, to)| *from != node.host && *to != node.host);
     }
 
-    /// Sets the latency between regions to the plan's value plus `extra_ms`.
+    /// Sets the latency between regions to the configured base latency plus `extra_ms` milliseconds.
     pub(super) fn set_extra_wan_latency_ms(&self, extra_ms: u64) {
         let hosts = self.hosts_with_regions();
         for (a, from) in &hosts {

@@ -148,11 +148,11 @@ fn may_record_be_deleted(oracle: &Oracle, session: SessionId, at_us: u64) -> boo
     oracle.absolute_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us + margin_us)
 }
 
-/// Returns whether the session's idle timeout may have expired, so that nodes may drop its content while the
-/// replicas are being compared.
+/// Returns whether the session's idle timeout may expire before the end-of-run comparison of replicas
+/// finishes. Replicas could then differ, because each node drops an expired session's content on its own.
 ///
-/// This is possible only in full-level simulations, which inspect the nodes one at a time. There, invariant
-/// I17 checks that all replicas were equal at some point.
+/// This is possible only when whole nodes are simulated, because they are inspected one at a time. In that
+/// case, the liveness invariant (I17) checks that all replicas were equal at some point.
 fn may_idle_out_during_comparison(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
     oracle.plan().level == Level::Full
         && oracle.idle_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us)
@@ -232,7 +232,7 @@ mod tests {
         run.probe(NODES[1], ObservedState::Absent, 0).unwrap();
         assert!(run.finish().unwrap_err().contains("still waiting"));
         run.probe(NODES[0], ObservedState::IncompleteRecord, 7).unwrap();
-        assert_eq!(run.finish(), Ok(()), "a part is removed like a whole");
+        assert_eq!(run.finish(), Ok(()), "a partial record must be treated like a complete one");
     }
 
     #[test]

@@ -9,7 +9,8 @@ use crate::record::{IdVersion, ObservedState, Phase, RunEvent};
 /// those writes.
 ///
 /// At the end of the run, every replica must have every durable write. Each returned value must have been
-/// written by some request. Revocations are left to invariants I5 and I6.
+/// written by some request. Revocations are checked separately, by `RevocationPermanenceInvariant` and
+/// `NoResurrectionInvariant`.
 pub(crate) struct DurabilityInvariant;
 
 impl Invariant for DurabilityInvariant {
@@ -181,7 +182,7 @@ mod tests {
         assert_eq!(
             finish_with_state(&mut run, live_with(|_| {})),
             Ok(()),
-            "a majority of the region lost it"
+            "a write may be lost if a majority loses its disks"
         );
     }
 
@@ -214,14 +215,17 @@ mod tests {
         let plan = [synced_op(Action::Create), synced_op(Action::Remove { field: 1 }), synced_op(SET)];
         let mut run = TestRun::new(DurabilityInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[1]).ack_write(2, NODES[0]);
-        assert!(finish_with_state(&mut run, live_with(|_| {})).is_err(), "it was over before");
+        assert!(
+            finish_with_state(&mut run, live_with(|_| {})).is_err(),
+            "an earlier removal must not excuse a missing write"
+        );
         let mut run = TestRun::new(DurabilityInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(2, NODES[0]).ack_write(1, NODES[1]);
         assert_eq!(finish_with_state(&mut run, live_with(|_| {})), Ok(()));
         assert_eq!(
             finish_with_state(&mut run, live_with_value("v2")),
             Ok(()),
-            "it may not have seen the write"
+            "a write may survive a removal that has not seen it"
         );
     }
 

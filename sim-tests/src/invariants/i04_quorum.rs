@@ -72,14 +72,14 @@ mod tests {
         assert!(run_with_consistency(EachQuorum, LocalQuorum).read(2, REMOTE_NODE, stale()).is_err());
         assert!(
             run_with_consistency(LocalQuorum, EachQuorum).read(2, REMOTE_NODE, stale()).is_err(),
-            "a read of all"
+            "an each-quorum read must see a local-quorum write"
         );
         let fresh = live_with(|content| drop(content.attributes.insert("a1".into(), "v1".into())));
         assert_eq!(run_with_consistency(LocalQuorum, LocalQuorum).read(2, NODES[2], fresh), Ok(()));
         assert_eq!(
             run_with_consistency(LocalQuorum, LocalQuorum).read(2, REMOTE_NODE, stale()),
             Ok(()),
-            "another region"
+            "a local-quorum read in another region may be stale"
         );
         assert_eq!(run_with_consistency(LocalOne, LocalQuorum).read(2, NODES[2], stale()), Ok(()));
         assert_eq!(run_with_consistency(LocalQuorum, LocalOne).read(2, NODES[2], stale()), Ok(()));
@@ -92,6 +92,9 @@ mod tests {
         assert_eq!(run.read(2, NODES[2], live_with(|_| {})), Ok(()));
         let mut run = self::run_with_consistency(Consistency::LocalQuorum, Consistency::LocalQuorum);
         run.advance_ms(10_000).crash_and_restart(NODES[1], DiskLoss::UnsyncedWrites);
-        assert!(run.read(2, NODES[2], live_with(|_| {})).is_err(), "it was on all disks by then");
+        assert!(
+            run.read(2, NODES[2], live_with(|_| {})).is_err(),
+            "a write already synced on all replicas must be visible"
+        );
     }
 }

@@ -21,7 +21,8 @@ pub(crate) struct RevocationPermanenceInvariant {
 #[derive(Clone, Copy)]
 struct AppliedRevocation {
     persistence: WritePersistence,
-    /// The start and end time of the request or read that showed the revocation on the node, in microseconds.
+    /// The start and end time of the request that showed that the node had applied the revocation, in
+    /// microseconds.
     evidence_span_us: (u64, u64),
 }
 
@@ -193,7 +194,7 @@ mod tests {
         assert_eq!(
             run_with_session().ack_write(1, NODES[0]).read(2, NODES[1], live_with(|_| {})),
             Ok(()),
-            "another node"
+            "another node may still serve the session"
         );
         let mut seen = run_with_session();
         seen.ack_write(1, NODES[0]).read(2, NODES[1], ObservedState::Revoked).unwrap();
@@ -209,7 +210,7 @@ mod tests {
             run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).execute(2, RequestResult::Acknowledged { node })
         };
         assert!(rotate_on(NODES[0]).is_err());
-        assert_eq!(rotate_on(NODES[1]), Ok(()), "another one need not know");
+        assert_eq!(rotate_on(NODES[1]), Ok(()), "another node may not have the revocation yet");
     }
 
     #[test]
@@ -261,7 +262,7 @@ mod tests {
         assert_eq!(
             between.read(3, NODES[1], live_with(|_| {})),
             Ok(()),
-            "it may have said so before the loss"
+            "a read that may predate the disk loss must not count"
         );
     }
 

@@ -55,8 +55,8 @@ impl Invariant for GlobalLogoutInvariant {
     }
 }
 
-/// Fails if `node` reports a session as live although a global or namespace logout ended it. `must_apply`
-/// returns whether the node is required to know of a given logout.
+/// Fails if `node` reports a session as live after a logout of all of its user's sessions, or of its whole
+/// namespace. Only the logouts for which `must_apply` returns `true` are checked.
 fn check_not_live_after_logout(
     session: SessionId,
     node: NodeId,
@@ -121,12 +121,12 @@ mod tests {
         assert_eq!(
             run_with_login().ack_write(2, NODES[1]).read(3, NODES[0], logged_in_state()),
             Ok(()),
-            "another one need not know yet"
+            "another node may not have the logout yet"
         );
         assert_eq!(
             run_with_login().ack_write(2, NODES[1]).read(3, NODES[1], live_with(|_| {})),
             Ok(()),
-            "of nobody"
+            "an anonymous session may survive a global logout"
         );
         assert_eq!(
             run_with_login().ack_write(2, NODES[1]).crash_and_restart(NODES[1], DiskLoss::WholeDisk).read(
@@ -143,7 +143,7 @@ mod tests {
                 logged_in_state()
             ),
             Ok(()),
-            "a later login"
+            "a later login may survive a global logout"
         );
     }
 
@@ -161,7 +161,11 @@ mod tests {
         let mut run = TestRun::new(GlobalLogoutInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[1]).ack_write(3, NODES[1]);
         assert!(run.read(2, NODES[1], live_with(|_| {})).is_err());
-        assert_eq!(run.read(2, NODES[0], live_with(|_| {})), Ok(()), "another one need not know yet");
+        assert_eq!(
+            run.read(2, NODES[0], live_with(|_| {})),
+            Ok(()),
+            "another node may not have the logout yet"
+        );
         assert_eq!(run.read(4, NODES[1], live_with(|_| {})), Ok(()));
     }
 
@@ -170,7 +174,11 @@ mod tests {
         let acknowledged = RequestResult::Acknowledged { node: NODES[1] };
         let mut run = run_with_login();
         run.ack_write(2, NODES[1]).ack_write(4, NODES[1]).retry(2, acknowledged.clone()).unwrap();
-        assert_eq!(run.read(3, NODES[1], logged_in_state()), Ok(()), "a login between the two");
+        assert_eq!(
+            run.read(3, NODES[1], logged_in_state()),
+            Ok(()),
+            "a login between a logout and its retry may survive"
+        );
         let mut run = self::run_with_login();
         run.ack_write(2, NODES[1]).retry(2, acknowledged).unwrap();
         assert!(run.read(3, NODES[1], logged_in_state()).is_err());
@@ -190,7 +198,7 @@ mod tests {
         assert_eq!(
             finish_with_state(run_with_login().time_out(2), logged_in_state()),
             Ok(()),
-            "it may not have been made"
+            "a timed-out logout may not have been applied"
         );
     }
 }

@@ -9,9 +9,9 @@ use crate::record::{ObservedState, RequestResult, RunEvent, START_UNIX_MS};
 /// heartbeats from its peers. The period starts over when the node restarts.
 const CLOCK_ERROR_DETECTION_US_MAX: u64 = 5_000_000;
 
-/// A node must detect a clock error that exceeds this multiple of `clock_offset_ms_max`. Smaller errors can
-/// go unnoticed, because a node compares its clock with the median of all clocks, which it can measure only
-/// roughly.
+/// The multiple of the permitted clock offset (`clock_offset_ms_max`) above which a node must detect that its
+/// clock is wrong. Smaller errors can go unnoticed, because a node can only estimate the median of all
+/// clocks, with which it compares its own.
 const DETECTABLE_CLOCK_OFFSET_FACTOR: u64 = 3;
 
 /// Checks that nodes do not serve expired sessions, and that they stop serving when their clock is wrong.
@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(
             pending.execute(2, RequestResult::Acknowledged { node: NODES[1] }),
             Ok(()),
-            "the first may be late"
+            "a pending touch may have extended the session"
         );
     }
 

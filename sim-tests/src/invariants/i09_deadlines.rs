@@ -21,8 +21,8 @@ pub(crate) struct AbsoluteDeadlineInvariant {
 /// The absolute deadline that a node last reported for a session.
 struct ReportedDeadline {
     deadline_ms: u64,
-    /// Whether the node has lost unsynced writes since it reported this deadline. Those writes may include
-    /// the create request that set the deadline.
+    /// Whether the node may have lost this deadline since reporting it. This is set when the node loses
+    /// unsynced writes, which may include the session's creation.
     may_be_lost: bool,
 }
 
@@ -129,7 +129,7 @@ mod tests {
         assert_eq!(
             run.read(1, NODES[1], live_with_shifted_deadline(0)),
             Ok(()),
-            "another node has not merged yet"
+            "another node may not have merged the change yet"
         );
     }
 

@@ -5,11 +5,11 @@ use crate::oracle::{Oracle, SessionObservation};
 use crate::plan::TokenChoice;
 use crate::record::{ObservedState, RunEvent};
 
-/// Checks that a request with a causal token sees all writes that the token covers, on any node and even
-/// after crashes.
+/// Checks read-your-writes with causal tokens: a request that sends a token must see all writes that the
+/// token includes, on any node and even after crashes.
 ///
-/// A token covers the client's acknowledged writes, the values that the client has read, and all earlier
-/// writes of the node that issued the token.
+/// A token includes the client's acknowledged writes, the writes whose values the client has read, and all
+/// earlier writes of the node that issued the token.
 pub(crate) struct CausalTokenInvariant;
 
 impl Invariant for CausalTokenInvariant {
@@ -90,7 +90,7 @@ mod tests {
         run.ack_write(0, NODES[0]).time_out(1);
         assert_eq!(run.read(2, NODES[0], live_with(|_| {})), Ok(()));
         assert_eq!(run.read(2, NODES[0], up_to_date_state()), Ok(()));
-        assert!(run.read(3, NODES[1], live_with(|_| {})).is_err(), "reads do not go back");
+        assert!(run.read(3, NODES[1], live_with(|_| {})).is_err(), "reads must be monotonic");
     }
 
     #[test]

@@ -7,14 +7,15 @@ use crate::oracle::{Oracle, RequestId, RequestStatus, SessionIdObservation, Trac
 use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{IdVersion, ObservedContent, ObservedState, Rejection, RunEvent};
 
-/// Checks which IDs nodes accept after a rotation has replaced a session's ID.
+/// Checks that nodes accept and reject the right session IDs after a rotation, which replaces a session's ID
+/// with a new one. A rotation may have a grace period, in which the old ID stays valid.
 ///
-/// - A node that applied a rotation, or received a causal token that covers it, rejects the earlier IDs once
-///   their grace period has ended.
-/// - Among concurrent rotations, one without a grace period wins over one with a grace period.
-/// - An ID is never rejected as rotated unless a rotation may have replaced it.
-/// - At the end of the run, no replica still uses an ID that a durable rotation replaced. Invariant I1 checks
-///   that all replicas have the same ID.
+/// - Once the grace period has ended, a node must reject the old IDs if it applied the rotation or received a
+///   causal token that includes it.
+/// - If two rotations are concurrent, a rotation without a grace period wins over a rotation with one.
+/// - A node may reject an ID as replaced only if some rotation may have replaced it.
+/// - At the end of the run, no replica may still use an ID that a durable rotation replaced.
+///   `ConvergenceInvariant` checks that all replicas have the same ID.
 pub(crate) struct IdRotationInvariant;
 
 impl Invariant for IdRotationInvariant {
@@ -113,8 +114,8 @@ fn may_be_redundant_revocation(request: &TrackedRequest, oracle: &Oracle) -> boo
             .any(|other| is_revoke(other) && other.id.0 != request.id.0)
 }
 
-/// Checks that the ID in `content` may be the session's current ID on `node`. Does nothing if `content` has
-/// no ID.
+/// Checks that the session ID that `node` reported in `content` can be the session's current ID. Does nothing
+/// if the node reported no ID.
 fn check_reported_id(
     node: NodeId,
     session: SessionId,
@@ -168,16 +169,16 @@ mod tests {
         assert!(rotated_once().read(3, NODES[0], live_with_unknown_id()).unwrap_err().contains("request 1"));
         assert!(
             rotated_once().execute(4, RequestResult::Acknowledged { node: NODES[0] }).is_err(),
-            "no write slips in"
+            "a write with the replaced ID must be a violation"
         );
         assert!(
             rotated_once().read(5, NODES[1], live_with_unknown_id()).is_err(),
-            "the token names the rotation"
+            "a read whose token covers the rotation must reject the old ID"
         );
         assert_eq!(
             rotated_once().read(3, NODES[1], live_with_unknown_id()),
             Ok(()),
-            "another node need not know"
+            "another node may not have the rotation yet"
         );
         assert_eq!(rotated_once().read(3, NODES[0], ObservedState::IdRotated), Ok(()));
         assert_eq!(rotated_once().reject(3, Rejection::IdRotated), Ok(()));
@@ -196,7 +197,7 @@ mod tests {
                 live_with_unknown_id()
             ),
             Ok(()),
-            "it was lost"
+            "a node that lost its disk may accept the old ID"
         );
         let mut began_before = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
         began_before.send(3).ack_write(1, NODES[0]);
@@ -250,7 +251,7 @@ mod tests {
         assert_eq!(rotated_once().reject(2, Rejection::IdAlreadyRotated), Ok(()));
         assert!(
             rotated_once().probe(NODES[0], live_with_id(ORIGINAL_ID), 1).is_err(),
-            "it is an alias, not the session's id"
+            "an ID in its grace period must not be the current ID"
         );
     }
 
@@ -266,12 +267,12 @@ mod tests {
             assert_eq!(
                 raced(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE, IdVersion::FromRotation(winner)),
                 Ok(()),
-                "either may"
+                "either rotation may win"
             );
             assert_eq!(
                 raced(ROTATE_WITH_GRACE, ROTATE_WITH_GRACE, IdVersion::FromRotation(winner)),
                 Ok(()),
-                "either may"
+                "either rotation may win"
             );
         }
         assert_eq!(raced(ROTATE_WITHOUT_GRACE, ROTATE_WITH_GRACE, IdVersion::FromRotation(1)), Ok(()));
@@ -315,7 +316,10 @@ mod tests {
         );
         let mut rejected = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
         rejected.reject(1, Rejection::Unavailable).unwrap();
-        assert!(rejected.reject(4, Rejection::IdRotated).is_err(), "it was never made");
+        assert!(
+            rejected.reject(4, Rejection::IdRotated).is_err(),
+            "a rejected rotation must not replace the ID"
+        );
         let mut unknown = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
         unknown.time_out(1);
         assert_eq!(unknown.reject(4, Rejection::IdRotated), Ok(()));
@@ -323,7 +327,7 @@ mod tests {
         after.ack_write(1, NODES[0]).present_id(IdVersion::FromRotation(1));
         assert!(
             after.read(3, NODES[0], ObservedState::IdRotated).is_err(),
-            "what replaced it came before it"
+            "an earlier rotation must not replace a later ID"
         );
     }
 }

@@ -11,16 +11,16 @@ use crate::record::{ObservedState, RequestResult, RunEvent};
 /// a margin for a slow link.
 const FAILURE_DETECTION_US_MAX: u64 = 5_000_000;
 
-/// Checks revocation receipts, in which a node reports the replicas that have applied a revocation. Such a
-/// replica must never report the session as live afterward.
+/// Checks that revocation receipts are accurate. A receipt is a node's report of which replicas have applied
+/// a session's revocation. A listed replica must never report the session as live afterward.
 ///
-/// A replica is exempt if a power or disk failure may have destroyed the revocation after the replica
-/// confirmed it. The confirmation may be slightly older than the receipt.
+/// A replica is exempt if a power or disk failure may have erased the revocation. That includes a failure
+/// shortly before the receipt, which the reporting node may not have detected yet.
 #[derive(Default)]
 pub(crate) struct RevocationReceiptInvariant {
-    /// For each replica and session, the first report (receipt) that the replica had applied the revocation:
-    /// its time in microseconds, and the reporting node. A later report replaces the entry if the replica may
-    /// have lost the revocation.
+    /// Records when each replica was first reported to have applied each session's revocation. The value is
+    /// the report's time in microseconds and the reporting node. If the replica may have lost the revocation
+    /// since, the next report replaces the entry.
     first_receipt_by_replica_and_session: BTreeMap<(NodeId, SessionId), (u64, NodeId)>,
 }
 
@@ -93,8 +93,8 @@ impl RevocationReceiptInvariant {
     }
 }
 
-/// Returns whether `node` must still have a revocation at `until_us`, given that it was reported to have
-/// applied the revocation at `counted_us`.
+/// Returns whether `node` must still have a revocation at `until_us`, because no fault can have erased it.
+/// `reported_us` is the time at which the node was reported to have applied the revocation.
 fn must_retain_revocation(node: NodeId, counted_us: u64, until_us: u64, oracle: &Oracle) -> bool {
     // The replica may have failed shortly before the receipt, without the issuing node having detected it
     // yet.
@@ -139,15 +139,19 @@ mod tests {
         assert_eq!(
             run_with_revocation().probe(NODES[1], live_with(|_| {}), 1),
             Ok(()),
-            "no receipt names it"
+            "a replica may lag if no receipt counts it"
         );
         assert!(run_with_receipt().probe(NODES[1], live_with(|_| {}), 1).is_err());
         assert!(
             run_with_receipt().read(2, NODES[1], ObservedState::IdRotated).is_err(),
-            "live, under another id"
+            "a session live under another ID must be a violation"
         );
         assert_eq!(run_with_receipt().read(2, NODES[1], ObservedState::Revoked), Ok(()));
-        assert_eq!(run_with_receipt().probe(NODES[2], live_with(|_| {}), 1), Ok(()), "it was not counted");
+        assert_eq!(
+            run_with_receipt().probe(NODES[2], live_with(|_| {}), 1),
+            Ok(()),
+            "a replica that the receipt did not count may lag"
+        );
     }
 
     #[test]

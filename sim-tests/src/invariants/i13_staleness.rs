@@ -8,11 +8,12 @@ use crate::oracle::{Oracle, TrackedRequest, WritePersistence};
 use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{RegionFreshness, RunEvent};
 
-/// Checks that a node is as up to date with each region as it claims to be.
+/// Checks that a node never understates its replication lag.
 ///
-/// The node claims to have all writes that a region's replicas had at some time. It must then not report a
-/// session as live if one of those replicas had revoked it by that time, unless that replica may have lost
-/// the revocation since. Only a session's first revocation is checked, because a later one may write nothing.
+/// A node reports the time up to which it has all writes from a region's replicas. If one of those replicas
+/// revoked a session by that time, the node must not report the session as live. The exception is a
+/// revocation that the replica may have lost since. Only a session's first revocation is checked, because
+/// repeating a revocation may write nothing.
 #[derive(Default)]
 pub(crate) struct RevocationLagInvariant {
     /// For each session: the node that revoked it first, and the time of the response in microseconds.
@@ -63,8 +64,8 @@ impl Invariant for RevocationLagInvariant {
     }
 }
 
-/// Returns whether a request is a revocation, and no other revocation of its session may have taken effect so
-/// far.
+/// Returns whether `request` is the first revocation of its session. Returns `false` if any other revocation
+/// of the session may already have taken effect.
 fn is_first_revocation(request: &TrackedRequest, oracle: &Oracle) -> bool {
     let is_revoke = |request: &TrackedRequest| request.planned_operation.action == Action::Revoke;
     let mut others = oracle
@@ -101,13 +102,13 @@ mod tests {
         assert_eq!(
             run_with_revocation().record(freshness_event(101, &NODES[..3])),
             Ok(()),
-            "it was ended later"
+            "a claim that predates the revocation must be allowed"
         );
         assert!(run_with_revocation().record(freshness_event(102, &NODES[..3])).is_err());
         assert_eq!(
             run_with_revocation().record(freshness_event(200, &[NODES[2]])),
             Ok(()),
-            "of others it says nothing"
+            "a claim about other nodes must be allowed"
         );
     }
 

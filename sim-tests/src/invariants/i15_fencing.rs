@@ -8,9 +8,9 @@ use crate::record::{RequestResult, RunEvent};
 /// How long a node on a healthy network may take to learn that it was removed.
 const REMOVAL_DETECTION_US_MAX: u64 = 5_000_000;
 
-/// Checks that a node stops serving requests after its removal from the cluster. Also fails on a
-/// `FencingFailed` event, which the simulator records if the cluster admits a node with a cloned or wiped
-/// disk.
+/// Checks that a node stops serving requests after its removal from the cluster. Also checks that the cluster
+/// never admits a node whose disk was cloned or wiped, which the simulator reports as a `FencingFailed`
+/// event.
 pub(crate) struct FencingInvariant;
 
 impl Invariant for FencingInvariant {
@@ -79,7 +79,7 @@ mod tests {
         assert_eq!(
             run_with_removed_node().start_fault(0).advance_ms(6_000).read(1, NODES[1], live_with(|_| {})),
             Ok(()),
-            "links are bad"
+            "a removed node may keep serving during link faults"
         );
     }
 

@@ -70,8 +70,8 @@ impl Invariant for LivenessInvariant {
 }
 
 impl LivenessInvariant {
-    /// Fails if a write still had too few confirmations from other replicas `converge_ms_max` after all
-    /// faults had ended.
+    /// Fails if a write timed out waiting for other replicas to confirm it, although it had waited for at
+    /// least `converge_ms_max` after all faults ended.
     fn check_confirmation_wait(
         &self,
         operation: usize,
@@ -165,7 +165,7 @@ mod tests {
         assert!(run.finish().is_err());
         assert!(run.record(RunEvent::PhaseStarted(Phase::Liveness)).is_err());
         run.retry(0, RequestResult::OutcomeUnknown).unwrap();
-        assert!(run.finish().is_err(), "the second sending answers for itself alone");
+        assert!(run.finish().is_err(), "a completed retry must not complete the original request");
         run.complete(0, RequestResult::OutcomeUnknown).unwrap();
         assert_eq!(run.record(RunEvent::PhaseStarted(Phase::Liveness)), Ok(()));
     }

@@ -4,8 +4,9 @@ use super::Invariant;
 use crate::oracle::Oracle;
 use crate::record::RunEvent;
 
-/// Checks that no node accepts or forwards a malformed or forged log entry. The simulator marks the entries
-/// that it injects, and records a `PoisonSpread` event if one reappears.
+/// Checks that no node accepts or forwards a malformed or forged log entry. The simulator tags each such
+/// entry that it injects, and records an `InvalidEntryPropagated` event if the tag appears in a stored
+/// session or a replication message.
 pub(crate) struct InvalidEntryRejectionInvariant;
 
 impl Invariant for InvalidEntryRejectionInvariant {

@@ -12,15 +12,16 @@ use crate::record::{DiskLoss, RunEvent, START_UNIX_MS};
 /// rounding and for delays within a node.
 const TIMESTAMP_TOLERANCE_MS: u64 = 50;
 
-/// The time after which a node must have synced a timestamp to disk, so that a power loss cannot erase it. It
-/// is several times the longest sync interval of any plan.
+/// The maximum time that a node takes to sync a write's timestamp to disk, after which a power loss cannot
+/// erase the timestamp. It is several times the longest sync interval of any plan.
 const TIMESTAMP_SYNC_DELAY_US_MAX: u64 = 5_000_000;
 
-/// How long after the last fault all clocks must be correct and trusted again, in microseconds.
+/// The time that nodes get, after the last fault ends, to recover from clock faults and issue correct
+/// timestamps again, in microseconds.
 const CLOCK_RECOVERY_AFTER_FAULTS_US: u64 = 15_000_000;
 
-/// Identifies one series of write sequence numbers: the replica ID, the incarnation (which increases with
-/// each restart) and the partition.
+/// Identifies a counter that numbers writes, as `(replica ID, incarnation, partition)`. A node has one such
+/// counter per partition, and each restart increases its incarnation.
 type WriteSequenceKey = (u16, u32, u16);
 
 /// Checks the timestamps and the unique IDs (dots) that nodes assign to writes.
@@ -33,8 +34,8 @@ type WriteSequenceKey = (u16, u32, u16);
 /// - Between two restarts, a node numbers its writes to each partition without gaps or repeats.
 #[derive(Default)]
 pub(crate) struct TimestampAndWriteIdInvariant {
-    /// The timestamps that each node has issued and cannot have lost, in increasing order. Each pair is the
-    /// simulated time in microseconds and the hybrid logical clock value.
+    /// The timestamps that each node has issued, in increasing order, except those that it may have lost in a
+    /// fault. Each pair is the simulated time in microseconds and the hybrid logical clock value.
     retained_timestamps_by_node: BTreeMap<NodeId, Vec<(u64, u64)>>,
     last_sequence_numbers: BTreeMap<WriteSequenceKey, u64>,
     active_fault_indexes: BTreeSet<usize>,
@@ -134,8 +135,9 @@ impl TimestampAndWriteIdInvariant {
     }
 }
 
-/// Fails if the timestamp `hlc` is too far ahead of the time that the node's clock would show without faults.
-/// `is_quiet` is true if no fault has been active recently.
+/// Fails if `node` issued a timestamp (`hlc`) that is too far in the future, compared with what its clock
+/// would show without faults. A node that has had a clock fault is checked only if `has_no_recent_fault` is
+/// true.
 fn check_timestamp_not_too_far_ahead(
     node: NodeId,
     hlc: u64,
@@ -209,7 +211,11 @@ mod tests {
         run.start_fault(0);
         stamp_write(&mut run, 1, 1, 3_600_000).unwrap();
         run.end_fault(0).advance_ms(CLOCK_RECOVERY_AFTER_FAULTS_US / 1_000 - 1);
-        assert_eq!(stamp_write(&mut run, 1, 2, 3_600_001), Ok(()), "it may not have heard yet");
+        assert_eq!(
+            stamp_write(&mut run, 1, 2, 3_600_001),
+            Ok(()),
+            "a future timestamp must be allowed during clock recovery"
+        );
         run.advance_ms(2);
         assert!(stamp_write(&mut run, 1, 3, 3_600_002).unwrap_err().contains("ahead"));
         assert_eq!(stamp_write(&mut run, 1, 4, CLOCK_RECOVERY_AFTER_FAULTS_US / 1_000), Ok(()));
@@ -240,7 +246,11 @@ mod tests {
             assert!(stamp_write(&mut run, 1, seq, 20).is_err(), "{seq}");
             let mut run = TestRun::new(TimestampAndWriteIdInvariant::default());
             stamp_write(&mut run, 1, 1, 10).unwrap();
-            assert_eq!(stamp_write(&mut run, 2, 1, 20), Ok(()), "a start has numbers of its own");
+            assert_eq!(
+                stamp_write(&mut run, 2, 1, 20),
+                Ok(()),
+                "each incarnation must have its own sequence numbers"
+            );
         }
     }
 }

@@ -117,7 +117,7 @@ mod tests {
         assert_eq!(
             acknowledge_write(&mut run_with_failed_disk(default_op(SET)), NODES[0]),
             Ok(()),
-            "it is found out at the next sync"
+            "an unsynced write may be acknowledged until the next sync"
         );
         assert!(
             acknowledge_write(run_with_failed_disk(default_op(SET)).advance_ms(1_000), NODES[0]).is_err()

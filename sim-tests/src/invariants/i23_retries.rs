@@ -79,7 +79,7 @@ mod tests {
         assert_eq!(
             read_counter(&mut run_with_retry_on(NODES[1]), 8),
             Ok(()),
-            "another node does not know the key"
+            "another node may not know the idempotency key"
         );
         assert!(read_counter(&mut run_with_retry_on(NODES[1]), 12).is_err());
     }

@@ -121,8 +121,8 @@ impl FeedHistory {
         }
     }
 
-    /// Returns whether the feed has reported `request`, or does not have to. It must report only creates,
-    /// attribute writes and revocations.
+    /// Returns whether this change feed delivered the event for `request`. Also returns `true` if no event is
+    /// required. Events are required only for session creations, attribute writes and revocations.
     fn has_reported_if_required(&self, request: &TrackedRequest, oracle: &Oracle) -> bool {
         let session = request.planned_operation.session;
         match request.planned_operation.action {
@@ -140,8 +140,8 @@ impl FeedHistory {
     }
 }
 
-/// Returns whether the change feed may omit `request`, because the request was sent before the feed reported
-/// missed writes at `gap_us`.
+/// Returns whether the change feed is allowed to omit the event for `request`. It is if the request was sent
+/// before `gap_us`, the time at which the feed last reported that it had missed writes.
 ///
 /// A revocation may also be omitted if another revocation of the session was sent before `gap_us`, because
 /// only the first one produces an event.
@@ -188,11 +188,11 @@ mod tests {
         let mut run = run_with_writes();
         run.record(write_event(0)).unwrap();
         run.enter_phase(Phase::Comparison);
-        assert!(run.finish().is_err(), "the change is missing");
+        assert!(run.finish().is_err(), "a missing change event must be a violation");
         run.record(write_event(1)).unwrap();
         assert_eq!(run.finish(), Ok(()));
         run.ack_write(2, NODES[0]);
-        assert!(run.finish().is_err(), "the end is missing");
+        assert!(run.finish().is_err(), "a missing end event must be a violation");
         run.record(feed_event(FeedEvent::Revoked { session: SESSION })).unwrap();
         assert_eq!(run.finish(), Ok(()));
     }
@@ -204,11 +204,11 @@ mod tests {
         run.record(RunEvent::FeedEventReceived { region: 0, partition: 2, event: FeedEvent::WritesMissed })
             .unwrap();
         run.enter_phase(Phase::Comparison);
-        assert!(run.finish().is_err(), "another partition");
+        assert!(run.finish().is_err(), "a gap in another partition must not excuse the write");
         run.record(feed_event(FeedEvent::WritesMissed)).unwrap();
         assert_eq!(run.finish(), Ok(()));
         run.ack_write(2, NODES[0]);
-        assert!(run.finish().is_err(), "the end came after what is missing");
+        assert!(run.finish().is_err(), "a gap must not excuse a later write");
     }
 
     #[test]
@@ -228,7 +228,7 @@ mod tests {
         run.enter_phase(Phase::Comparison);
         assert!(run.finish().unwrap_err().contains("region 0"));
         run.record(feed_event(FeedEvent::WritesMissed)).unwrap();
-        assert_eq!(run.finish(), Ok(()), "of which partition the session is nobody knows");
+        assert_eq!(run.finish(), Ok(()), "any gap must excuse a session whose partition is unknown");
     }
 
     #[test]

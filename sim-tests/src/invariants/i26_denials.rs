@@ -8,14 +8,14 @@ use crate::oracle::{Oracle, RequestId, SessionObservation, TrackedRequest};
 use crate::plan::{Action, TokenChoice};
 use crate::record::{ObservedState, RunEvent};
 
-/// Checks that no node reports a session or ID as unknown while a responsive node stores it as live.
+/// Checks that no node responds with "not found" for a session that is live on another responsive node.
 ///
-/// A node must ask its peers first. If a region is unreachable, the node cannot know whether the session
-/// exists there, and so must not report it as unknown. The exception is a request with a causal token whose
-/// writes have arrived.
+/// A node must query its peers before it responds with "not found". If a region is unreachable, the node must
+/// not give that response, because the session may exist there. The exception is a request with a causal
+/// token, if the node has all writes that the token includes.
 ///
-/// The check is skipped during faults on individual links, because a peer may then respond for its whole
-/// region without having that region's latest writes.
+/// The check is skipped during faults on individual links, because the peer that responds for a region may
+/// then lack that region's latest writes.
 pub(crate) struct NoFalseNotFoundInvariant;
 
 impl Invariant for NoFalseNotFoundInvariant {
@@ -50,8 +50,8 @@ impl Invariant for NoFalseNotFoundInvariant {
     }
 }
 
-/// Returns whether a "not found" response to `request` can be checked. It cannot if individual links had
-/// faults, partitions may have moved, or the session may have been logged out.
+/// Returns whether the invariant applies to a "not found" response to `request`. It does not if individual
+/// links had faults, partitions may have moved between nodes, or the session may have been logged out.
 fn is_not_found_response_checkable(request: &TrackedRequest, oracle: &Oracle) -> bool {
     let nodes = oracle.cluster_history();
     let is_revoke = |other: &TrackedRequest| other.planned_operation.action == Action::Revoke;
@@ -98,15 +98,22 @@ mod tests {
         assert!(
             run_with_faults(&[]).read(READ, NODES[3], ObservedState::Absent).unwrap_err().contains("node 3")
         );
-        assert!(run_with_faults(&[]).reject(TOUCH, Rejection::NotFound).is_err(), "nor to a writer");
+        assert!(
+            run_with_faults(&[]).reject(TOUCH, Rejection::NotFound).is_err(),
+            "a false not-found on a write must be a violation"
+        );
         assert_eq!(
             run_with_faults(&[]).reject(READ, Rejection::CausalTokenNotReached),
             Ok(()),
-            "that is no denial"
+            "a pending causal token must not count as a denial"
         );
         let mut revoked = run_with_faults(&[]);
         revoked.ack_write(REVOKE, NODES[0]);
-        assert_eq!(revoked.read(READ, NODES[3], ObservedState::Absent), Ok(()), "it has ended");
+        assert_eq!(
+            revoked.read(READ, NODES[3], ObservedState::Absent),
+            Ok(()),
+            "a revoked session may be reported as not found"
+        );
     }
 
     #[test]
@@ -125,13 +132,17 @@ mod tests {
         assert_eq!(
             isolated.read(READ_WITH_TOKEN, NODES[3], ObservedState::Absent),
             Ok(()),
-            "the token proves it"
+            "a read with a causal token may report not found"
         );
         let mut clogged = run_with_faults(&[Fault::Clog { from: NODES[0], to: NODES[3] }]);
         clogged.start_fault(0);
         assert_eq!(clogged.read(READ, NODES[3], ObservedState::Absent), Ok(()));
         clogged.end_fault(0).advance_ms(1_000);
-        assert_eq!(clogged.read(READ, NODES[3], ObservedState::Absent), Ok(()), "links come back one by one");
+        assert_eq!(
+            clogged.read(READ, NODES[3], ObservedState::Absent),
+            Ok(()),
+            "the check must be skipped while links recover"
+        );
         assert!(clogged.advance_ms(20_000).read(READ, NODES[3], ObservedState::Absent).is_err());
     }
 

@@ -7,13 +7,14 @@ use crate::oracle::Oracle;
 use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{ObservedState, RunEvent};
 
-/// Checks that each node ends the run with no more live sessions per principal than the policy allows.
+/// Checks that, at the end of the run, no user (principal) has more live sessions on any node than the policy
+/// allows.
 ///
-/// During a network partition, a principal can log in up to the limit in each region. After the partition
-/// heals, only the newest logins remain live.
+/// During a network partition, a user can log in up to the limit in each region. After the partition heals,
+/// only the newest logins remain live.
 ///
-/// A session does not count if its login may have been lost in a disk failure, because the principal's
-/// session list may have lost it too.
+/// A session is not counted if a disk failure may have erased its login, because the session may then be
+/// missing from the list that enforces the limit.
 pub(crate) struct SessionsPerPrincipalInvariant;
 
 impl Invariant for SessionsPerPrincipalInvariant {

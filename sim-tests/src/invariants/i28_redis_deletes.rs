@@ -47,8 +47,8 @@ fn check_deletes_not_undone(history: &KeyHistory<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns whether `write` saves a PHP session that its connection had read before `delete` removed it. The
-/// `if_seen_absent` logout rule must discard such a write.
+/// Returns whether `write` would resurrect a PHP session: the same connection read the session, then `delete`
+/// removed it, and then `write` saved it again. Nodes must discard such a write.
 fn is_stale_write(history: &KeyHistory<'_>, write: &RedisOperation, delete: &RedisOperation) -> bool {
     let is_stale = |read: &RedisOperation| {
         matches!(read.reply, RedisReply::Text(_))
@@ -60,8 +60,8 @@ fn is_stale_write(history: &KeyHistory<'_>, write: &RedisOperation, delete: &Red
     history.key.kind == KeyKind::PhpSession && history.preceding_read(write).is_some_and(is_stale)
 }
 
-/// Returns whether `delete` must win over `write`. It must if the write's node had seen neither that delete
-/// nor any delete that may be later.
+/// Returns whether the key must end up deleted when `delete` conflicts with `write`. It must if the node that
+/// accepted `write` had not yet seen `delete`, or any other delete that may be more recent.
 fn must_write_lose_to_delete(
     history: &KeyHistory<'_>,
     write: &RedisOperation,

@@ -34,8 +34,8 @@ impl Invariant for RedisAtomicityInvariant {
     }
 }
 
-/// Fails if two commands replaced the same version of a string, hash field or set member. This detects two
-/// holders of one lock, two `GETDEL`s of one value, and lost updates.
+/// Fails if two atomic commands both read and replaced the same value of a string, hash field or set member.
+/// This detects lost updates, two holders of one lock, and two `GETDEL`s that return the same value.
 fn check_versions_replaced_once(history: &KeyHistory<'_>) -> Result<(), String> {
     let mut successors: BTreeMap<(u8, Option<usize>), Vec<&RedisOperation>> = BTreeMap::new();
     for observation in &history.observations {
@@ -56,8 +56,9 @@ fn check_versions_replaced_once(history: &KeyHistory<'_>) -> Result<(), String> 
     Ok(())
 }
 
-/// Fails if a reader saw different values in two keys that are always written together. They may differ only
-/// if the write failed, or if a fault had suspended the region's atomicity guarantee.
+/// Fails if a read returned different values for two keys that are always written together with the same
+/// value. A difference is allowed only if the write failed, or if a fault exempted the region from
+/// guaranteeing atomicity.
 fn check_no_torn_pair_write(history: &KeyHistory<'_>) -> Result<(), String> {
     // Each operation on a pair contributes two consecutive observations, one per key.
     for pair in history.observations.chunks_exact(2) {

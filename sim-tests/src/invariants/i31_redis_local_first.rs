@@ -64,8 +64,8 @@ fn may_query_other_regions(operation: &RedisOperation) -> bool {
     operation.is_read() || operation.request.command == WorkloadCommand::GetDel
 }
 
-/// Returns whether the region that served `read` must already store the key, or a tombstone for it. Only
-/// session keys are sure to have a tombstone after a delete.
+/// Returns whether the region that served `read` must already have the key or its tombstone, and so has no
+/// need to query other regions. Only deleted Express and PHP sessions are guaranteed to leave a tombstone.
 fn is_key_known_in_region(history: &KeyHistory<'_>, read: &RedisOperation) -> bool {
     let is_session = matches!(history.key.kind, KeyKind::ExpressSession | KeyKind::PhpSession);
     let may_be_gone = history.key.kind == KeyKind::Set

@@ -89,13 +89,13 @@ impl<I: Invariant> TestRun<I> {
     }
 
     pub(super) fn modify_plan(mut self, change: impl FnOnce(&mut Plan)) -> Self {
-        assert!(self.oracle.is_none(), "the run has begun");
+        assert!(self.oracle.is_none(), "the run must not have started");
         change(&mut self.plan);
         self
     }
 
     pub(super) fn with_faults(mut self, faults: &[Fault]) -> Self {
-        assert!(self.oracle.is_none(), "the run has begun");
+        assert!(self.oracle.is_none(), "the run must not have started");
         let planned = |fault: &Fault| PlannedFault { at_ms: 0, lasts_ms: 1_000, fault: fault.clone() };
         self.plan.faults = faults.iter().map(planned).collect();
         self

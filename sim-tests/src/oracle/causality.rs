@@ -30,11 +30,12 @@ impl Oracle {
             )
     }
 
-    /// Returns whether the write `earlier` is certainly overwritten on every replica that has all writes in
-    /// `required`.
+    /// Returns whether the write `earlier` must have been overwritten on a replica that has applied all
+    /// `required` writes.
     ///
-    /// That is the case if a write in `required` matches `conflicts` and is causally after `earlier`. If the
-    /// operation was retried, this must be true of each attempt that may have taken effect.
+    /// The predicate `conflicts` selects the writes that can overwrite `earlier`. One such required write
+    /// must be causally after `earlier`. If `earlier` was retried, this must be true for each attempt that
+    /// may have taken effect.
     pub(super) fn is_write_superseded(
         &self,
         earlier: &TrackedRequest,
@@ -51,8 +52,8 @@ impl Oracle {
         effects.all(|effect| later.iter().any(|later| self.is_causally_after(later, effect)))
     }
 
-    /// Returns whether `other` may have been applied after `earlier`. Returns `false` if both requests belong
-    /// to the same operation, or if `other` was applied before `earlier` was first sent.
+    /// Returns whether the request `other` may have been applied after the request `earlier`. Returns `false`
+    /// if one is a retry of the other, or if `other` was applied before `earlier` was first sent.
     pub(super) fn may_be_applied_after(&self, other: &TrackedRequest, earlier: &TrackedRequest) -> bool {
         other.id.0 != earlier.id.0 && !other.was_applied_before(self.first_attempt_sent_us(earlier))
     }

@@ -23,8 +23,8 @@ pub(crate) enum WritePersistence {
     Synced,
     /// The write is in the node's write-ahead log, and reaches the disk with the next sync.
     AwaitingLogSync,
-    /// The write may have arrived inside a whole record that was copied from a peer. Such a record bypasses
-    /// the write-ahead log, and reaches the disk only with the next checkpoint.
+    /// The write reaches the disk only with the next checkpoint. This happens if the node received it in a
+    /// full record copy from a peer, because such copies bypass the write-ahead log.
     AwaitingCheckpoint,
 }
 
@@ -198,8 +198,8 @@ impl ClusterHistory {
         self.node_histories.get(&node)?.removed_at_us
     }
 
-    /// Returns the times at which `node` finished a drain, by reporting that the other replicas have all of
-    /// its data.
+    /// Returns the times at which `node` finished draining, which means that it had copied all of its data to
+    /// the other replicas.
     pub(crate) fn handover_completion_times_us(&self, node: NodeId) -> &[u64] {
         self.node_histories.get(&node).map(|node| &*node.handover_completion_times_us).unwrap_or_default()
     }
@@ -233,8 +233,8 @@ impl ClusterHistory {
         }
     }
 
-    /// Returns whether the network is healthy, apart from whole regions being isolated. Also requires that
-    /// the last network fault ended long enough before `from_us` for links to reconnect.
+    /// Returns whether the only active network faults, if any, are those that isolate a whole region. Returns
+    /// `false` if a network fault ended so recently that links may still be reconnecting at `from_us`.
     pub(crate) fn is_network_healthy_except_region_isolation(&self, from_us: u64) -> bool {
         let class =
             |fault_index: &usize| self.plan.faults.get(*fault_index).map(|planned| planned.fault.class());
@@ -327,8 +327,8 @@ impl ClusterHistory {
         }
     }
 
-    /// Returns whether a node must still have a write at `until_us`, given that it applied the write between
-    /// `from_us` and `applied_us`.
+    /// Returns whether `node` must still have a write at `until_us`, because no fault can have erased it. The
+    /// node applied the write between `from_us` and `applied_us`.
     pub(crate) fn must_retain_write(
         &self,
         node: NodeId,

@@ -11,8 +11,8 @@ use crate::record::{IdVersion, ObservedContent, ObservedState};
 pub(crate) struct SessionObservation<'a> {
     pub(crate) session: SessionId,
     pub(crate) observed_state: &'a ObservedState,
-    /// The session ID that the read sent. It is the session's original ID if the simulator inspected the node
-    /// directly.
+    /// The session ID that the client sent with its read. If the simulator inspected the node directly, this
+    /// is the session's original ID.
     pub(crate) presented_id: IdVersion,
     /// The node that reported the state, if it is known.
     pub(crate) node: Option<NodeId>,
@@ -124,8 +124,8 @@ impl Oracle {
         }
     }
 
-    /// Checks that some request wrote this value of the attribute `name`, and that no write in `required` has
-    /// replaced it.
+    /// Checks that a read may return `value` for the session attribute `name`. Some request must have written
+    /// the value, and none of the `required` writes may have overwritten it.
     fn check_attribute_value(
         &self,
         session: SessionId,
@@ -151,8 +151,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks that `content` has every attribute, set member and login that a write in `required` added,
-    /// unless a later request may have removed it.
+    /// Checks that the session's `content` includes every attribute, set member and login that the `required`
+    /// writes added. An item may be missing only if a later request may have removed it.
     fn check_required_fields(
         &self,
         session: SessionId,
@@ -212,8 +212,8 @@ impl Oracle {
         Err(format!("{member} is in the set of {session}, but it was never added or was later removed"))
     }
 
-    /// Checks that some request logged `principal` in to the session, and that no login in `required` has
-    /// replaced that login.
+    /// Checks that a read may report the user `principal` as logged in to the session. Some request must have
+    /// logged that user in, and none of the `required` writes may be a later login.
     fn check_principal(
         &self,
         session: SessionId,

@@ -7,8 +7,8 @@ use super::content::SessionObservation;
 use super::{Oracle, RequestId, TrackedRequest};
 use crate::plan::{Action, SessionId};
 
-/// Determines the smallest idle deadline extension that a node writes, which is the idle timeout divided by
-/// this number. A touch that would extend the deadline by less is skipped.
+/// Limits how often touches (requests that restart a session's idle timeout) cause a write. A node skips a
+/// touch that would extend the idle deadline by less than the idle timeout divided by this number.
 const IDLE_TIMEOUT_DIVISOR_FOR_TOUCH_SKIP: u64 = 20;
 
 impl Oracle {
@@ -17,8 +17,8 @@ impl Oracle {
         1_000 * self.plan().shape.clock_offset_ms_max + 100_000
     }
 
-    /// Returns whether the session may have expired by the time of `observation`, on a replica that has all
-    /// writes in `required`.
+    /// Returns whether the session may have expired by the time it was observed, assuming that the replica
+    /// had applied all `required` writes.
     pub(super) fn may_be_expired(
         &self,
         observation: SessionObservation<'_>,
@@ -92,8 +92,8 @@ impl Oracle {
         )
     }
 
-    /// Returns when the first attempt of a request's operation was sent. That time matters even for a retry,
-    /// because a node responds to a duplicate with the first attempt's result.
+    /// Returns the time at which `request` was first sent. For a retry, this is the original request's send
+    /// time, because a node responds to a retry with the original result.
     pub(crate) fn first_attempt_sent_us(&self, request: &TrackedRequest) -> u64 {
         self.request((request.id.0, false))
             .map_or(request.sent_at_us, |first| first.sent_at_us.min(request.sent_at_us))

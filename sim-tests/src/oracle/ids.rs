@@ -20,14 +20,15 @@ pub(crate) struct SessionIdObservation {
 const REMEMBERED_OLD_IDS_MAX: usize = 8;
 
 impl Oracle {
-    /// Returns the requests that may have replaced (rotated) the session's ID, each with the old ID's grace
-    /// period in microseconds.
+    /// Returns the requests that may have replaced the session's ID with a new one. Each comes with its grace
+    /// period, which is how long the old ID stays valid, in microseconds.
     fn possible_rotations(&self, session: SessionId) -> impl Iterator<Item = (&TrackedRequest, u64)> {
         self.possible_writes(session).filter_map(|request| Some((request, rotation_grace_us(request)?)))
     }
 
-    /// Returns whether `id` may be unknown to a replica that has all writes in `required`. The replica may
-    /// lack the rotation that created the ID, or may have forgotten the ID after many later rotations.
+    /// Returns whether a replica may fail to recognize the session ID `id`, even though it has applied all
+    /// `required` writes. The replica may lack the ID rotation that generated `id`, or may have forgotten
+    /// `id` after many later rotations.
     pub(super) fn may_id_be_unknown(
         &self,
         session: SessionId,
@@ -39,10 +40,11 @@ impl Oracle {
         !has_rotation || self.possible_rotations(session).count() >= REMEMBERED_OLD_IDS_MAX
     }
 
-    /// Checks that a replica that has all writes in `required` is allowed to accept the observed session ID.
+    /// Checks that a replica was allowed to accept a session ID, given that it has applied all `required`
+    /// writes.
     ///
     /// # Errors
-    /// Returns an error that names the rotation that replaced the ID.
+    /// Returns an error if one of those writes is an ID rotation that had already invalidated the ID.
     pub(crate) fn check_id_may_be_accepted(
         &self,
         observation: SessionIdObservation,
@@ -96,7 +98,8 @@ impl Oracle {
         }
     }
 
-    /// Checks that a node is allowed to reject the observed session ID as replaced by a rotation.
+    /// Checks that a node was allowed to reject a session ID as outdated. An ID is outdated once a rotation
+    /// has replaced it with a new ID and its grace period has ended.
     ///
     /// # Errors
     /// Returns an error if no rotation can have replaced the ID, or if the ID must still be in its grace
@@ -117,7 +120,7 @@ impl Oracle {
         Err(format!("{session} was rejected with {presented_id} before that ID's grace period ended"))
     }
 
-    /// Checks that some rotation may have replaced `id`.
+    /// Checks that some request may have replaced the session ID `id` with a new ID (an ID rotation).
     ///
     /// # Errors
     /// Returns an error if no rotation can have replaced the ID.
@@ -128,12 +131,12 @@ impl Oracle {
         Err(format!("{session} was reported as rotated, but no rotation replaced {id}"))
     }
 
-    /// Returns whether `rotation`, which has no grace period, makes `id` invalid on every replica that
-    /// applies it.
+    /// Returns whether every replica that applies `rotation` must reject the session ID `id`. `rotation` is a
+    /// request that replaces the session's ID immediately, with no grace period.
     ///
-    /// An ID that results from the rotation, directly or through later rotations, stays valid. Any other ID
-    /// becomes invalid, unless it results from a concurrent rotation that also has no grace period and so may
-    /// win the conflict.
+    /// The ID that `rotation` generated stays valid, as do the IDs that later replaced it. All other IDs
+    /// become invalid. The exception is an ID that descends from a concurrent rotation with no grace period,
+    /// because that rotation may win the conflict.
     fn is_id_invalidated_by_rotation(&self, id: IdVersion, rotation: &TrackedRequest) -> bool {
         let lineage = self.rotation_lineage(id);
         if lineage.contains(&rotation.id.0) {
@@ -149,8 +152,8 @@ impl Oracle {
         }
     }
 
-    /// Returns whether `id` was certainly generated before `rotation`. If so, `id` is not the current ID on
-    /// any replica that has applied the rotation.
+    /// Returns whether the session ID `id` is known to be older than `rotation`, a request that gives the
+    /// session a new ID. If so, `id` is not the current ID on any replica that has applied that request.
     fn id_precedes_rotation(&self, id: IdVersion, rotation: &TrackedRequest) -> bool {
         match id {
             IdVersion::Original => true,
@@ -161,8 +164,8 @@ impl Oracle {
         }
     }
 
-    /// Returns whether `rotation` may have replaced `id`. Returns `false` if the rotation generated `id`, or
-    /// is known to have happened before `id` was generated.
+    /// Returns whether the request `rotation` may have replaced the session ID `id` with a new ID. Returns
+    /// `false` if that request generated `id`, or is known to be older than `id`.
     fn may_rotation_replace_id(&self, rotation: &TrackedRequest, id: IdVersion) -> bool {
         let operation = rotation.id.0;
         IdVersion::FromRotation(operation) != id
@@ -170,8 +173,8 @@ impl Oracle {
                 && self.is_rotation_applied_at_most_once(operation))
     }
 
-    /// Returns whether the observed session ID was certainly past its grace period, in which a replaced ID is
-    /// still accepted.
+    /// Returns whether a replaced session ID's grace period had certainly ended when the node checked the ID.
+    /// During the grace period, nodes still accept the old ID.
     fn has_grace_period_ended(&self, observation: SessionIdObservation) -> bool {
         let SessionIdObservation { session, presented_id, check_time_span_us: (from_us, until_us) } =
             observation;
@@ -210,8 +213,8 @@ impl Oracle {
         self.request((operation, false)).and_then(rotation_grace_us)
     }
 
-    /// Returns whether the rotation with the index `operation` is certain not to have been applied twice.
-    /// That could happen if it was retried on a replica that had not seen the first attempt.
+    /// Returns whether the session ID rotation at index `operation` in the plan was applied at most once. A
+    /// rotation can be applied twice if it is retried on a replica that has not seen the first attempt.
     fn is_rotation_applied_at_most_once(&self, operation: usize) -> bool {
         let client = self.plan().operations.get(operation).map(|planned| planned.client);
         let may_fail_over = self.plan().level == Level::Full && client.is_some_and(may_retry_on_other_node);

@@ -23,8 +23,9 @@ impl Oracle {
         logouts.filter(|request| request.may_have_effect())
     }
 
-    /// Returns whether a session may have ended without being revoked directly: by a global logout, a
-    /// namespace logout or its principal's session limit.
+    /// Returns whether a session may have been ended by something other than its own revocation. The possible
+    /// causes are a logout of all of its user's sessions, a logout of the whole namespace, and the limit on
+    /// sessions per user.
     pub(crate) fn may_be_ended_indirectly(&self, session: SessionId) -> bool {
         self.global_logouts().any(|(_, principal)| self.possible_logins(session, principal).next().is_some())
             || self.may_exceed_session_limit(session)
@@ -53,8 +54,7 @@ impl Oracle {
             .all(|creation| creation.was_applied_before(first.sent_at_us))
     }
 
-    /// Returns whether a principal of this session may have logged in to more sessions than the policy
-    /// allows.
+    /// Returns whether a user who logged in to this session may have exceeded the limit on sessions per user.
     fn may_exceed_session_limit(&self, session: SessionId) -> bool {
         let Some(allowed) = self.plan().shape.sessions_max else { return false };
         let mut sessions: BTreeMap<u8, BTreeSet<SessionId>> = BTreeMap::new();
@@ -78,11 +78,11 @@ impl Oracle {
         self.possible_writes(session).filter(move |request| request.planned_operation.action == login)
     }
 
-    /// Returns whether all of the principal's logins to the session were applied before the first attempt of
-    /// `logout` was sent. If so, the logout must end the session.
+    /// Returns whether every login of the user `principal` to the session was applied before the request
+    /// `logout` was first sent. If so, the logout must end the session.
     ///
-    /// The first attempt counts even if `logout` is a retry, because a node that remembers the first attempt
-    /// does not apply the retry.
+    /// If `logout` is a retry, the original request's send time is used, because a node that remembers the
+    /// original does not apply the retry.
     pub(crate) fn all_logins_precede_logout(
         &self,
         session: SessionId,

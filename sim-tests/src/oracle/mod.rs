@@ -47,9 +47,11 @@ pub(crate) struct Oracle {
     redis_history: redis::RedisHistory,
     requests: BTreeMap<RequestId, TrackedRequest>,
     requests_by_session: BTreeMap<SessionId, BTreeSet<RequestId>>,
-    /// The writes that each client's causal token is known to cover, by session and client.
+    /// For each session and client, the writes that a request must see if it sends that client's causal
+    /// token.
     writes_covered_by_client_token: BTreeMap<(SessionId, u16), BTreeSet<RequestId>>,
-    /// The writes that the newest causal token of each session is known to cover.
+    /// For each session, the writes that a request must see if it sends the newest causal token that any
+    /// client has received.
     writes_covered_by_newest_token: BTreeMap<SessionId, BTreeSet<RequestId>>,
     /// The state of each session on each node, as last read during the final comparison of replicas. The
     /// value is the time in microseconds, the state and its hash.
@@ -166,11 +168,11 @@ impl Oracle {
         }
     }
 
-    /// Updates the model of which writes the clients' causal tokens cover, after the response to request
-    /// `id`.
+    /// Records which writes are included in the causal token that request `id` returned. A later request that
+    /// sends this token must see those writes.
     ///
-    /// The response's token covers everything that the request's token covered, the request's own write and
-    /// the values that the request read. It also covers all earlier writes that the node accepted and has not
+    /// The token includes the request's own write, the writes whose values it read, and everything in the
+    /// token that it sent. It also includes all earlier writes that the responding node accepted and has not
     /// lost.
     fn update_causal_token_coverage(&mut self, id: RequestId) {
         let Some(request) = self.requests.get(&id) else { return };
@@ -249,11 +251,11 @@ impl Oracle {
         self.phase
     }
 
-    /// Returns the earliest possible start time of a probe (the simulator's own read of a session on one
-    /// node) that finished at `at_us`.
+    /// Returns the earliest time at which a probe that finished at `at_us` may have started. A probe is the
+    /// simulator's own read of a session on one node.
     ///
-    /// A probe is instantaneous in core-level simulations, but is an RPC that takes time in full-level
-    /// simulations.
+    /// A probe is instantaneous if only the core logic is simulated. If whole nodes are simulated, it is an
+    /// RPC and takes time.
     pub(crate) fn probe_start_us_min(&self, at_us: u64) -> u64 {
         match self.plan.level {
             Level::Core => at_us,

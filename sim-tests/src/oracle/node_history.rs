@@ -52,8 +52,8 @@ pub(super) struct NodeHistory {
     /// The period of each clock fault, by the fault's index in the plan.
     pub(super) clock_fault_spans: BTreeMap<usize, TimeSpan>,
     pub(super) removed_at_us: Option<u64>,
-    /// The times at which the node finished a drain, by reporting that the other replicas have all of its
-    /// data.
+    /// The times at which the node finished draining, which means that it had copied all of its data to the
+    /// other replicas.
     pub(super) handover_completion_times_us: Vec<u64>,
 }
 

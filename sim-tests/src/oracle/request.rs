@@ -6,7 +6,8 @@ use super::cluster_history::WritePersistence;
 use crate::plan::{Durability, NodeId, PlannedOperation};
 use crate::record::{IdVersion, ObservedState, Rejection};
 
-/// Identifies a request by its operation's index in the plan, and by whether it is that operation's retry.
+/// Identifies a request as `(operation index in the plan, is_retry)`. A planned operation has up to two
+/// requests: the original and one retry.
 pub(crate) type RequestId = (usize, bool);
 
 /// The status of a request: pending, or completed with a result.
@@ -36,7 +37,7 @@ pub(crate) struct TrackedRequest {
     pub(crate) sent_at_us: u64,
     pub(crate) completed_at_us: Option<u64>,
     pub(crate) status: RequestStatus,
-    /// The writes that the request's causal token is known to cover.
+    /// The earlier writes that this request must see, because the causal token that it sent includes them.
     pub(crate) writes_covered_by_token: BTreeSet<RequestId>,
 }
 

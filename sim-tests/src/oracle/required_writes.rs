@@ -67,11 +67,12 @@ impl Oracle {
         })
     }
 
-    /// Returns whether a write survived the drain of `coordinator`, the node that accepted it. That requires
-    /// that the node still had the write when its handover completed, and that some other replica cannot have
-    /// lost it since.
+    /// Returns whether a write must still exist on another replica after `coordinator`, the node that
+    /// accepted it, was drained.
     ///
-    /// A node reports a completed handover only once every replica in every region has all of its data.
+    /// A drain completes only once every replica in every region has all of the node's data. So the write
+    /// survives if the node still had it at that point, and at least one other replica has had no fault since
+    /// that could erase it.
     fn is_write_preserved_by_handover(&self, request: &TrackedRequest, coordinator: NodeId) -> bool {
         let Some(applied_us) = request.completed_at_us else { return false };
         let nodes = self.cluster_history();
@@ -103,7 +104,8 @@ impl Oracle {
         })
     }
 
-    /// Returns whether `node` is running, and cannot have lost the write if it ever had it.
+    /// Returns whether `node` is running and has had no fault that could have erased the write. Does not
+    /// check whether the node received the write.
     fn is_write_retained_by_node(
         &self,
         request: &TrackedRequest,
@@ -120,8 +122,8 @@ impl Oracle {
         is_retained && self.cluster_history().is_running(node)
     }
 
-    /// Returns the minimum number of a region's replicas that have a write once it is acknowledged at
-    /// `level`.
+    /// Returns how many replicas in `region` must confirm a write before it is acknowledged at the
+    /// consistency level `level`.
     fn required_confirmation_count(&self, region: usize, level: Consistency) -> usize {
         let replicas = self.replica_count_in_region(region);
         match level {

@@ -43,10 +43,11 @@ impl Oracle {
             && !self.cluster_history().had_clock_fault(node, start_us, end_us)
     }
 
-    /// Returns how many times `request` may have been applied because of the client's automatic retries.
+    /// Returns an upper bound on how many times `request` was applied, counting the client's automatic
+    /// retries.
     ///
-    /// A client retries only on the same node. So each restart of that node, which erases its idempotency
-    /// keys, allows one more application.
+    /// The bound assumes that the client retries on the same node, which detects duplicates by their
+    /// idempotency key. A restart erases those keys, so each restart raises the bound by one.
     fn applied_attempts_max(&self, request: &TrackedRequest) -> usize {
         let until_us = request.completed_at_us.unwrap_or(u64::MAX);
         let restarts = match request.status {

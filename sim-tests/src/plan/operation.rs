@@ -29,8 +29,8 @@ pub enum Durability {
     Synced,
 }
 
-/// Selects the causal token that a request sends. The token makes the node wait until it has the writes that
-/// an earlier response reflected.
+/// Selects which causal token a request sends. A causal token comes from an earlier response, and makes the
+/// node wait until its data is at least as new as that response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TokenChoice {
@@ -49,7 +49,7 @@ pub enum TokenChoice {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IdChoice {
-    /// The newest ID that no node has yet rejected as replaced.
+    /// The session's newest ID, skipping any ID that a node has already rejected as outdated.
     #[default]
     Newest,
     /// The second newest ID, or the only ID if the session was never rotated.
@@ -129,8 +129,8 @@ pub struct PlannedOperation {
     pub at_ms: u64,
     /// The index of the client that sends the request.
     pub client: u16,
-    /// The target session. Unless the operation creates the session, it is skipped if no create request is
-    /// known to have succeeded.
+    /// The session that the operation targets. An operation other than a create is skipped if the session is
+    /// not known to have been created.
     pub session: SessionId,
     /// The action to perform.
     pub action: Action,

@@ -1,6 +1,6 @@
 //! The workload of Redis clients.
 
-/// The kind of data that a key stores, which determines the commands that clients send to it.
+/// The kind of data that a Redis test key stores. It determines which commands clients send to the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum KeyKind {
     /// A string that is overwritten, deleted and reused.
@@ -15,10 +15,10 @@ pub enum KeyKind {
     Lock,
     /// Two keys that are always overwritten together, atomically and with the same value.
     Pair,
-    /// An Express session. Once deleted, the key can never be written again (the `never` logout rule).
+    /// A session of the Express web framework. Once the key is deleted, it can never be written again.
     ExpressSession,
-    /// A PHP session. A client that read the key before it was deleted cannot write it again (the
-    /// `if_seen_absent` logout rule).
+    /// A PHP session. If a client reads the key and the key is then deleted, that client's later write is
+    /// discarded.
     PhpSession,
 }
 
@@ -33,8 +33,8 @@ pub struct WorkloadKey {
     pub number: u64,
 }
 
-/// The number of distinct fields in each hash, and of distinct members in each set. These fields and members
-/// are called slots, and are numbered from 0.
+/// The number of distinct fields in each test hash, and of distinct members in each test set. They are
+/// numbered from 0.
 pub const SLOTS_PER_HASH_OR_SET: u8 = 3;
 
 /// A Redis command, transaction or script on one [`WorkloadKey`]. Every write uses its request ID as the
@@ -68,15 +68,15 @@ pub enum WorkloadCommand {
     /// Starts an optimistic transaction on a key pair: watches both keys with `WATCH`, and reads them with
     /// `MGET`.
     WatchPair,
-    /// Completes an optimistic transaction by overwriting both keys of a key pair in one `MULTI` block. The
-    /// value is the ID of the preceding [`WorkloadCommand::WatchPair`] request.
+    /// Completes an optimistic transaction by overwriting both watched keys in one `MULTI` block. The `usize`
+    /// is the ID of the [`WorkloadCommand::WatchAndReadKeyPair`] request that started the transaction.
     CommitWatchedPair(usize),
 }
 
 /// The work that a Redis client performs on one connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RedisClientTask {
-    /// Sends all commands before it reads a reply.
+    /// A Redis pipeline: the client sends all commands before it reads any reply.
     Pipeline(Vec<(WorkloadKey, WorkloadCommand)>),
     /// Acquires a lock, and releases it after the given number of milliseconds.
     HoldLock(WorkloadKey, u64),

@@ -89,11 +89,10 @@ pub struct ClusterShape {
     /// How long nodes keep an expired session's data before they delete it, in milliseconds
     /// (`engine.removal_margin_ms`).
     pub removal_margin_ms: u64,
-    /// The size limit of each node's replication log on disk (`engine.log_disk_bytes_max`). It limits how
-    /// long a peer can be down and still catch up from the log.
+    /// The size limit of each node's replication log on disk (`engine.log_disk_bytes_max`). A smaller log
+    /// shortens the outage after which a peer can still catch up from it.
     pub log_disk_bytes_max: u64,
-    /// The size at which a node closes a block of its replication log and starts a new one
-    /// (`engine.block_bytes_max`).
+    /// The maximum size of one block of a node's replication log, in bytes (`engine.block_bytes_max`).
     pub block_bytes_max: usize,
     /// The size limit of each node's in-memory record cache (`engine.cache_bytes_max`). Small values force
     /// reads to go to disk.
@@ -113,17 +112,19 @@ pub struct ClusterShape {
     /// The maximum number of live sessions per user (principal), or `None` for no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sessions_max: Option<u64>,
-    /// Whether the first node creates the cluster on its own, with `bootstrap = true` and no seed nodes. If
-    /// `false`, all nodes have the same seed list, and name the first node in their `founder` setting.
+    /// Whether the first node bootstraps the cluster alone, with `bootstrap = true` and no seed nodes. If
+    /// `false`, all nodes share one seed list, and their `founder` setting names the first node as the
+    /// bootstrap node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_founder_alone: bool,
-    /// The number of simulated web users per region whose sessions are stored over the Redis protocol. They
-    /// exist only in simulations that run whole nodes.
+    /// The number of simulated web users per region whose sessions are stored through the Redis protocol. It
+    /// is ignored if only the nodes' core logic is simulated.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub redis_browsers: u16,
 }
 
-/// Returns whether the count `browsers` is zero. Serialization then omits the `redis_browsers` field.
+/// Returns whether the count is zero. Serde uses this to omit `redis_web_users_per_region` from a serialized
+/// plan.
 fn is_zero(browsers: &u16) -> bool {
     *browsers == 0
 }
@@ -168,8 +169,9 @@ impl ClusterShape {
             .collect()
     }
 
-    /// Returns how long a node keeps a partition that has moved away (`replication.release_after_ms`). The
-    /// value is long enough for a healthy new replica to write the partition to disk.
+    /// Returns how long a node keeps its copy of a partition after the partition has moved to another node
+    /// (`replication.release_after_ms`). This is long enough for a healthy new replica to write the partition
+    /// to disk.
     #[must_use]
     pub fn partition_release_delay_ms(&self) -> u64 {
         self.checkpoint_interval_ms + self.sync_interval_ms + 1_000

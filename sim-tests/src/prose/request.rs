@@ -3,8 +3,8 @@
 use super::format_duration_ms;
 use crate::plan::{Action, Consistency, Durability, IdChoice, PlannedOperation, TokenChoice};
 
-/// Describes a request with its client and all of its options. `planned` is `None` for a liveness check,
-/// which the simulator sends after the faults end.
+/// Describes a request with its client and all of its options. `planned` is `None` for the extra requests
+/// that check that the cluster works again after the faults end.
 pub(crate) fn describe_request(number: usize, is_retry: bool, planned: Option<&PlannedOperation>) -> String {
     let named = request_label(number, is_retry);
     planned.map_or_else(
@@ -89,7 +89,8 @@ pub(crate) fn durability_name(planned: &PlannedOperation) -> Option<&'static str
     })
 }
 
-/// Returns a one-word label for the causal token that a request carries: `none`, `own`, `newest` or `forged`.
+/// Returns a one-word label for the causal token that a request carries: `none`, `own` (this client's latest
+/// token), `newest` (the latest of any client) or `forged`.
 pub(crate) fn token_choice_name(token: TokenChoice) -> &'static str {
     match token {
         TokenChoice::None => "none",

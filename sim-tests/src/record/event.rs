@@ -6,7 +6,7 @@ use std::fmt;
 use super::{RedisReply, RedisRequest, RedisRequestCounts};
 use crate::plan::{FaultClass, NodeId, SessionId};
 
-/// The value that stands in for the hash of a session's state if the node has lost the record to disk
+/// The sentinel that is recorded instead of a session's state hash if the node has lost the session to disk
 /// corruption.
 pub const LOST_RECORD_HASH: u128 = 1;
 
@@ -121,12 +121,13 @@ pub enum Rejection {
     Revoked,
     /// The request's session ID is no longer accepted, because a rotation has replaced it with a new ID.
     IdRotated,
-    /// The request tried to rotate a session ID that an earlier rotation has already replaced. The ID is
-    /// still in its grace period, but cannot be rotated again.
+    /// The request tried to replace (rotate) a session ID that has already been replaced. The old ID is still
+    /// accepted during its grace period, but cannot be rotated a second time.
     IdAlreadyRotated,
     /// The session to create already exists.
     AlreadyExists,
-    /// The node did not receive the writes that the request's causal token covers in time (`NOT_YET`).
+    /// The request timed out while the node was waiting for the earlier writes that its causal token requires
+    /// (`NOT_YET`).
     CausalTokenNotReached,
     /// The node was not ready, or the client could not reach any node and never sent the request.
     Unavailable,
@@ -179,22 +180,22 @@ pub struct NodeSample {
     /// Whether partitions are being moved to new replicas that do not have all of their data yet.
     pub is_rebalancing: bool,
     /// The number of bytes of gossip (anti-entropy) messages that the node has sent since it started. It is
-    /// `None` in core-level simulations, which do not encode these messages.
+    /// `None` if only the core logic is simulated, because these messages are then not encoded.
     pub sent_gossip_bytes: Option<u64>,
     /// The number of peers that the node is connected to. It is always 0 unless the simulation runs whole
     /// nodes.
     pub connected_peer_count: usize,
 }
 
-/// A node's claim about how up to date it is with one region's writes.
+/// How far a node has caught up with one region's writes, as reported by that node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RegionFreshness {
     /// The name of the region.
     pub region: String,
-    /// The time up to which the node claims to have every write of `replicas`, in microseconds since the
-    /// start of the run.
+    /// The time up to which the node reports having received every write from the region's `replicas`, in
+    /// microseconds since the start of the run.
     pub caught_up_to_us: u64,
-    /// The region's replicas whose writes the node claims to have.
+    /// The replicas in the region whose writes the node reports having received.
     pub replicas: Vec<NodeId>,
 }
 
@@ -227,8 +228,8 @@ pub enum RunEvent {
     PhaseStarted(Phase),
     /// A client sent a request.
     RequestSent {
-        /// The operation's index in the plan. Higher indexes than the plan contains belong to the requests
-        /// that check recovery after all faults have ended.
+        /// The operation's index in the plan. An index past the end of the plan identifies a request that
+        /// checks recovery after all faults have ended.
         operation: usize,
         /// Whether this request is the retry of an operation that the plan sends twice.
         is_retry: bool,
@@ -267,7 +268,8 @@ pub enum RunEvent {
         /// The extent of the loss.
         loss: DiskLoss,
     },
-    /// A drained node reported that the other replicas have all of its data, so it may delete its own copy.
+    /// A node finished draining: it reported that the other replicas have all of its data, so it may delete
+    /// its own copy.
     HandoverCompleted {
         /// The drained node.
         node: NodeId,
@@ -280,8 +282,8 @@ pub enum RunEvent {
         /// The kind of fault.
         class: FaultClass,
     },
-    /// A fault had its first effect, such as a dropped message, a lost batch or a read of a wrong clock. This
-    /// is recorded at most once per fault.
+    /// A fault had its first observable effect, such as dropping a message or making a node read a wrong
+    /// time. This event is recorded at most once per fault.
     FaultTookEffect {
         /// The fault's index in the plan.
         fault_index: usize,
@@ -307,7 +309,7 @@ pub enum RunEvent {
         /// [`LOST_RECORD_HASH`] if the node has lost the record to disk corruption.
         state_hash: u128,
     },
-    /// A node reported, in a revocation receipt, that every replica of a region has applied a revocation.
+    /// A node reported that every replica in one region has applied a session's revocation.
     RevocationReceiptIssued {
         /// The node that reported the revocation as applied.
         node: NodeId,
@@ -318,14 +320,14 @@ pub enum RunEvent {
         /// The region's replicas that were reported to have applied the revocation.
         replicas: Vec<NodeId>,
     },
-    /// A node that served a session as live also reported how up to date it is with each region.
+    /// A node returned a live session, and reported how far it has caught up with each region's writes.
     FreshnessReported {
-        /// The reporting node.
+        /// The node that reported its replication progress.
         node: NodeId,
         /// The session that the node reports as live.
         session: SessionId,
-        /// How up to date the node claims to be with each region. A region is omitted if the node does not
-        /// know.
+        /// How far the node has caught up with each region's writes. A region is omitted if its progress is
+        /// unknown.
         regions: Vec<RegionFreshness>,
     },
     /// A region's change feed delivered an event.
@@ -365,7 +367,8 @@ pub enum RunEvent {
         /// The node that rejected the entry.
         node: NodeId,
     },
-    /// The content of a malformed or forged log entry appeared in a record, on a link or in a response.
+    /// A node accepted or forwarded a malformed or forged log entry. The entry's content appeared in a stored
+    /// record, a replication message or a response.
     PoisonSpread {
         /// The node that accepted or forwarded the entry.
         node: NodeId,
@@ -375,11 +378,11 @@ pub enum RunEvent {
         /// The node that the cluster should have rejected.
         node: NodeId,
     },
-    /// The run ends early, because the replicas cannot converge in time. Some nodes are holding back writes
-    /// to which a wrong clock gave timestamps far in the future.
+    /// The run ended early because the replicas could not converge in time. A faulty clock gave some writes
+    /// timestamps far in the future, and nodes defer applying such writes.
     EndedEarlyWithDeferredWrites,
-    /// The simulation detected an invariant violation directly, instead of through the checks on recorded
-    /// events.
+    /// The simulator's own code detected an invariant violation, as opposed to an invariant check on the
+    /// recorded events.
     ViolationDetected {
         /// The ID of the violated invariant, such as `I6`.
         invariant: &'static str,

@@ -45,8 +45,8 @@ pub enum RedisReply {
 pub struct RedisRequestCounts {
     /// The number of requests that got a reply other than an error.
     pub acknowledged_count: u64,
-    /// The number of acknowledged requests to which all guarantees applied, because no fault exempted their
-    /// region from behaving like a single Redis server.
+    /// The number of acknowledged requests that ran while their region was required to behave like a single
+    /// Redis server. Some faults suspend that requirement.
     pub fully_guaranteed_count: u64,
     /// The number of requests with an unknown outcome.
     pub unknown_outcome_count: u64,

@@ -13,7 +13,7 @@ use crate::record::{RunEvent, RunOutcome, Violation};
 
 /// Checks the events of one run against the invariants, and hashes them so that two runs can be compared.
 ///
-/// Both simulation levels use this recorder, so they share the same checks.
+/// Simulations of the core logic and of whole nodes both use this recorder, so they share the same checks.
 pub struct Recorder {
     trace_hasher: Xxh3,
     invariant_checker: InvariantChecker,
@@ -57,8 +57,8 @@ impl Recorder {
         self.first_violation.is_none()
     }
 
-    /// Adds a low-level detail, such as a sent message or a random number, to the hash that shows whether two
-    /// runs were identical. The detail is not checked against the invariants.
+    /// Adds a low-level detail, such as a sent message or a random number, to the trace hash. Two runs with
+    /// the same trace hash were identical. The detail is not checked against the invariants.
     pub fn add_to_trace_hash(&mut self, at_us: u64, detail: &impl Hash) {
         (at_us, detail).hash(&mut self.trace_hasher);
     }
@@ -69,8 +69,7 @@ impl Recorder {
         self.first_violation.is_some()
     }
 
-    /// Runs the end-of-run checks and returns the outcome. `simulated_us` is the run's duration in simulated
-    /// time.
+    /// Runs the end-of-run invariant checks, and returns the run's outcome.
     #[must_use]
     pub fn finish(mut self, simulated_duration_us: u64) -> RunOutcome {
         if self.first_violation.is_none() {

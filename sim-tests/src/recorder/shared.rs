@@ -40,8 +40,8 @@ impl SharedRecorder {
         }
     }
 
-    /// Adds a low-level detail to the hash that shows whether two runs were identical. The detail is not
-    /// checked against the invariants.
+    /// Adds a low-level detail, such as a sent message, to the trace hash. Two runs with the same trace hash
+    /// were identical. The detail is not checked against the invariants.
     pub(crate) fn add_to_trace_hash(&self, detail: &impl Hash) {
         if let Some(recorder) = self.recorder.lock().as_mut() {
             recorder.add_to_trace_hash(self.now_us(), detail);

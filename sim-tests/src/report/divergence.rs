@@ -11,8 +11,8 @@ use crate::record::{NodeState, RunEvent, RunOutcome};
 const HEAT_MAP_CELLS_MAX: usize = 12_000;
 const HEAT_MAP_COLUMNS_MAX: usize = 480;
 
-/// One time span in the heat map of replica divergence. For each partition, it holds the highest number of
-/// different versions that its replicas had.
+/// One column of the heat map that shows when replicas differed. It covers a time span, and stores for each
+/// partition how many different states its replicas had, at most.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DivergenceColumn {
     pub(super) from_us: u64,
@@ -85,8 +85,8 @@ pub(super) fn collect_divergence_columns(
     columns
 }
 
-/// Updates each node's latest digests (content hashes) and the set of stopped nodes from one event. Returns
-/// whether the event stored or removed a node's digests.
+/// Applies one simulation event to `latest_digests` (each running node's content hashes) and to
+/// `stopped_nodes`. Returns whether `latest_digests` was updated.
 fn update_digests_from_event<'a>(
     event: &'a RunEvent,
     latest_digests: &mut BTreeMap<NodeId, &'a BTreeMap<u16, u128>>,
@@ -125,8 +125,9 @@ fn count_distinct_digests(
     digest_sets.iter().map(|digest_sets| u8::try_from(digest_sets.len()).unwrap_or(u8::MAX)).collect()
 }
 
-/// Appends a column to the heat map. Extends the last column instead if it has the same counts, or if it is
-/// too narrow to display separately. A merged column keeps the higher count for each partition.
+/// Appends a column to the heat map of replica divergence, or extends the last column if the two are
+/// identical or would be too narrow to show separately. An extended column keeps the higher digest count for
+/// each partition.
 fn append_or_merge_column(
     columns: &mut Vec<DivergenceColumn>,
     at_us: u64,

@@ -74,8 +74,8 @@ fn draw_heat_map(canvas: &mut TimelineCanvas, columns: &[DivergenceColumn], part
     canvas.push_svg("</svg>");
 }
 
-/// Returns the SVG path data for all heat map cells in which a partition's replicas had `digest_count`
-/// different versions. A `digest_count` of 4 selects cells with 4 or more.
+/// Returns the SVG path data for all heat map cells of one color. These are the cells in which a partition's
+/// replicas had exactly `digest_count` different states, or at least 4 if `digest_count` is 4.
 fn heat_map_path(canvas: &TimelineCanvas, columns: &[DivergenceColumn], digest_count: u8) -> String {
     let mut path = String::new();
     let partitions = columns.first().map_or(0, |column| column.distinct_digests_by_partition.len());

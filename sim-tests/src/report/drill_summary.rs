@@ -32,8 +32,9 @@ pub(super) fn page_heading_and_caption(plan: &Plan, drill: Option<&DrillSummary<
     }
 }
 
-/// Returns a copy of `outcome` whose times count from the start of the workload, like the times in a drill
-/// file. Events during cluster startup move to time 0.
+/// Returns a copy of `outcome` in which time 0 is the start of the workload, instead of the start of the
+/// simulation. This matches the times in a drill file. Earlier events, from cluster startup, are moved to
+/// time 0.
 pub(super) fn rebase_to_workload_start(outcome: &RunOutcome) -> RunOutcome {
     let is_chaos_start = |(_, event): &&(u64, RunEvent)| *event == RunEvent::PhaseStarted(Phase::Chaos);
     let start_us = outcome.timeline.iter().find(is_chaos_start).map_or(0, |(at_us, _)| *at_us);

@@ -4,8 +4,8 @@ use super::time::format_offset_ms;
 use crate::plan::Fault;
 use crate::prose::ClusterNames;
 
-/// Returns a short description of the nodes, region or amount that a fault applies to, for use in a row
-/// label.
+/// Returns a short label for a fault's timeline row. It names the affected nodes or region, or gives the size
+/// of the fault.
 pub(super) fn fault_target_label(fault: &Fault, names: &ClusterNames) -> String {
     let name = |node| names.node_name(node);
     match fault {

@@ -59,8 +59,8 @@ impl FaultHistory<'_> {
     }
 }
 
-/// Returns the start, first effect and end of every planned fault, and of any unplanned fault that appears in
-/// the run's events.
+/// Returns when each fault started, first had an effect, and ended. Covers all planned faults, and any
+/// unplanned fault that appears in the run's events.
 pub(super) fn collect_fault_histories<'a>(plan: &'a Plan, outcome: &RunOutcome) -> Vec<FaultHistory<'a>> {
     let planned = plan.faults.iter().enumerate();
     let mut histories: BTreeMap<usize, FaultHistory<'a>> = planned

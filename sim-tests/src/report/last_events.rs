@@ -15,8 +15,8 @@ const EVENT_DESCRIPTION_CHARS_MAX: usize = 400;
 /// Renders the table of events that led up to the invariant violation, or returns an empty string if the run
 /// passed.
 ///
-/// The table omits periodic node statistics and write timestamps. It includes the simulator's inspection of a
-/// stored session only if the session's state changed and is involved in the violation.
+/// The table omits periodic node statistics and write timestamps. It shows the state of a session on a node
+/// only when that state changed, and only if the violation involves that session or node.
 pub(super) fn render_last_events_table(
     plan: &Plan,
     names: &ClusterNames,
@@ -60,8 +60,9 @@ pub(super) fn render_last_events_table(
     html
 }
 
-/// Returns whether the invariant violation mentions `session`. If it mentions no session at all, returns
-/// whether it mentions `node`.
+/// Returns whether the state of `session` on `node` is relevant to the invariant violation. It is relevant if
+/// the violation's message mentions the session, or if the message mentions no sessions but mentions the
+/// node.
 fn is_involved_in_violation(node: NodeId, session: SessionId, subjects: &ViolationSubjects) -> bool {
     match subjects.sessions.is_empty() {
         true => subjects.nodes.contains(&node),

@@ -138,8 +138,8 @@ fn affected_region_pairs(
     }
 }
 
-/// Returns the pairs of regions that a network partition affects. Each pair comes with the CSS class and the
-/// text for its timeline bar, which show whether all or only some of its links are down.
+/// Returns the pairs of regions that a network partition separates. Each pair comes with the CSS class and
+/// the text for its timeline bar. These show whether the two regions are separated fully or only partly.
 fn partitioned_region_pairs(
     left: &[NodeId],
     bridge: Option<NodeId>,

@@ -13,9 +13,8 @@ pub(super) struct NodeRegions {
 impl NodeRegions {
     /// Builds the node-to-region mapping from the plan and the run's events.
     ///
-    /// The events do not record the region of a node that joins during the run. That region is inferred from
-    /// the most recent fault that adds nodes, such as `AddNode`, which started or ended before the node
-    /// appeared.
+    /// The events do not record the region of a node that joins during the run. Such a node is assigned the
+    /// region of the last node-adding fault, such as `AddNode`, that started or ended before it joined.
     pub(super) fn new(plan: &Plan, outcome: &RunOutcome) -> Self {
         let mut region_by_node: BTreeMap<NodeId, usize> = plan.shape.nodes_with_regions().collect();
         let mut new_node_region = None;

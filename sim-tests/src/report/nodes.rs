@@ -7,7 +7,8 @@ use super::{display_text, node_annotations};
 use crate::plan::NodeId;
 use crate::record::{NodeState, RunEvent, RunOutcome};
 
-/// The number of state periods in a node's timeline row above which short periods are merged into one bar.
+/// The limit on the number of bars in a node's timeline row, where each bar is a period in one state, such as
+/// up or down. Above this limit, short periods are merged.
 const STATE_SPANS_PER_NODE_MAX: usize = 300;
 const NODE_ROW_HEIGHT_PX: u32 = 22;
 
@@ -79,8 +80,8 @@ fn collect_node_state_spans(outcome: &RunOutcome, node: NodeId) -> Vec<NodeState
     }
 }
 
-/// Merges each period that is shorter than `shortest_us` with the periods that follow it. A merged period
-/// shows the least healthy node state among its parts.
+/// Merges each span that is shorter than `shortest_us` with the spans after it, to reduce the number of
+/// timeline bars. A merged span gets the least healthy node state of its parts.
 fn merge_short_spans(spans: Vec<NodeStateSpan>, shortest_us: u64) -> Vec<NodeStateSpan> {
     let mut joined: Vec<NodeStateSpan> = Vec::new();
     for next in spans {

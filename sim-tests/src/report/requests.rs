@@ -53,8 +53,8 @@ pub(super) struct SentRequest<'a> {
     pub(super) sent_at_us: u64,
     /// The completion time in microseconds and the result, or `None` if the request never completed.
     pub(super) response: Option<(u64, &'a RequestResult)>,
-    /// The operation from the plan, or `None` for a liveness check, which the simulator sends after the
-    /// faults end.
+    /// The planned operation that this request carries out. It is `None` for the extra requests that check
+    /// that the cluster works again after the faults end.
     pub(super) planned_operation: Option<&'a PlannedOperation>,
 }
 

@@ -77,8 +77,8 @@ impl TimeScale {
         TimeLabelPlacement { left_and_right_edges_ppm: (at, at + width), is_left_of_time_mark: false }
     }
 
-    /// Returns an upper bound for the width of a label on the time axis, in millionths of the timeline's
-    /// width. The bound allows for bold text and a narrow window.
+    /// Returns the maximum width that a label with this text can need on the time axis, in millionths of the
+    /// timeline's width. It assumes bold text and a narrow browser window.
     fn axis_label_width_bound_ppm(text: &str) -> u64 {
         (text.chars().count() as u64 * 8 + 10) * 1_000_000 / NARROW_TIMELINE_WIDTH_PX
     }

@@ -18,9 +18,9 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const ROUND_COUNT: u64 = 12;
 
-/// The number of reads between the read that repairs a replica and the repeated logout. A client sends its
-/// requests to the region's three replicas in turn, so after two reads the logout reaches the repaired
-/// replica.
+/// The number of extra reads that steer the second logout to a chosen replica: the one that learned of the
+/// first logout by read repair. A client contacts its region's three replicas round-robin, so two reads bring
+/// it back to that replica.
 const READS_BEFORE_SECOND_LOGOUT: u64 = 2;
 
 fn build_plan(seed: u64, level: Level) -> Plan {

@@ -19,15 +19,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const CLIENT_COUNT: u16 = 24;
 const LOGOUTS_START_MS: u64 = 6_000;
 const LOGOUTS_END_MS: u64 = 52_000;
-/// The sessions' idle timeout. A node ignores a keep-alive request (a touch) that would extend the session by
-/// less than 5% of this timeout. The timeout is therefore kept short, so that every touch in the scenario
-/// takes effect.
+/// The sessions' idle timeout. It is short, so that every keep-alive request (touch) in the scenario takes
+/// effect. A node ignores a touch that would extend a session by less than 5% of this timeout.
 const IDLE_TIMEOUT_MS: u64 = 70_000;
-/// The maximum time between a logout and a request that races with it, in either order. It equals the maximum
-/// latency between regions.
+/// How long before or after a logout a competing request is sent, at most. It equals the maximum latency
+/// between regions.
 const RACE_WINDOW_MS: u64 = 60;
-/// How long the old session ID stays valid after an ID rotation that races with a logout. It is short, so
-/// that it expires while the session's follow-up requests are still being sent.
+/// How long an old session ID stays valid after an ID rotation. The period is short, so that it ends while
+/// the scenario is still sending requests for that session.
 const ROTATION_GRACE_PERIOD_MS: u32 = 1_000;
 const NETWORK_PARTITION_COUNT: u64 = 4;
 

@@ -142,9 +142,9 @@ pub fn all_scenarios() -> impl Iterator<Item = &'static Scenario> {
     GENERATED_SCENARIOS.iter().chain(REGRESSIONS.iter().map(|regression| &regression.scenario))
 }
 
-/// Returns the default simulation level of the scenario `name`. Redis scenarios simulate whole nodes
-/// (`Full`), regression tests use the level at which they first failed, and all others simulate only the core
-/// logic (`Core`).
+/// Returns how much of Sojourn the scenario `name` simulates by default. Redis scenarios simulate whole nodes
+/// (`Full`). A regression test uses the level at which it first failed. All other scenarios simulate only the
+/// core logic (`Core`).
 #[must_use]
 pub fn default_simulation_level(name: &str) -> Level {
     if [late_save::SCENARIO.name, redis_failover::SCENARIO.name, redis_long_freeze::SCENARIO.name]

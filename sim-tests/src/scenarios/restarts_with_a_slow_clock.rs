@@ -21,8 +21,8 @@ const PERMITTED_CLOCK_OFFSET_MS: u64 = 8_000;
 const CLOCK_SKEW_MS: i64 = 3_000;
 const FIRST_RESTART_MS: u64 = 6_000;
 const RESTART_INTERVAL_MS: u64 = 5_000;
-/// The number of node restarts during which clients write. It covers every node of the region whose clocks
-/// are behind, because that region restarts first and has at most this many nodes.
+/// The number of node restarts, counted from the first, during which clients write. The nodes with slow
+/// clocks restart first, and this number is large enough to include them all.
 const RESTARTS_WITH_WRITES_COUNT: u64 = 3;
 const WRITES_PER_RESTART: u64 = 20;
 

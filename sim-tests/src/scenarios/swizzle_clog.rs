@@ -14,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-/// The time between two network links stalling, and later between two links recovering.
+/// The network links stall one after another at this interval, and later recover at the same interval.
 const LINK_CHANGE_INTERVAL_MS: u64 = 1_500;
 const FIRST_LINK_STALL_AT_MS: u64 = 8_000;
 const FIRST_LINK_RECOVERY_AT_MS: u64 = 32_000;

@@ -15,7 +15,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-/// The number of the user who exceeds the session limit. The background workload never logs in as this user.
+/// The ID of the user (principal) who logs in more often than the session limit allows. The background
+/// workload never logs in as this user.
 const OVER_LIMIT_PRINCIPAL: u8 = 100;
 
 const LOGIN_COUNT: u64 = 8;

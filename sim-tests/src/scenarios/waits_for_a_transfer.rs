@@ -15,8 +15,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-/// The time limit for the replicas to converge after the faults end. All replicas must have confirmed the
-/// waiting writes by then.
+/// The time limit for the replicas to converge after the faults end. By then, every write with consistency
+/// level `ALL` must have been confirmed.
 const CONVERGENCE_TIMEOUT_MS: u64 = 15_000;
 const WRITE_TIMEOUT_MS: u64 = 40_000;
 const NODE_RESTART_AT_MS: u64 = 45_000;

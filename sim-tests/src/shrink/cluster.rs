@@ -42,9 +42,9 @@ fn remove_region(plan: &mut Plan, region: usize) {
     });
 }
 
-/// Updates a plan after `count` consecutive nodes, starting at node `first`, were removed. Drops their clock
-/// offsets and the faults that need them, and renumbers the other faults' targets. `region` maps old region
-/// indexes to new ones.
+/// Updates a plan after `count` consecutive nodes, starting at node `first`, were removed from its cluster.
+/// Deletes those nodes' clock offsets and the faults that depend on them, and renumbers the nodes and regions
+/// in the other faults. `region` maps an old region index to the new one.
 fn renumber_after_removal(plan: &mut Plan, first: u16, count: u16, region: impl Fn(u16) -> Option<u16>) {
     let node = |id: NodeId| match id.0 {
         number if number < first => Some(id),
@@ -65,8 +65,8 @@ fn renumber_after_removal(plan: &mut Plan, first: u16, count: u16, region: impl 
     plan.shape.replicas_per_region = plan.shape.replicas_per_region.min(nodes_max);
 }
 
-/// Removes the unused clients at the end of the plan's client numbering. Other unused clients remain, because
-/// renumbering a client would move it to another region.
+/// Lowers the plan's client count to just cover the highest-numbered client that sends a request. Unused
+/// clients with lower numbers remain, because a client's number determines its region.
 fn remove_trailing_unused_clients(plan: &mut Plan) {
     let last = plan.operations.iter().map(|operation| operation.client).max().unwrap_or(0);
     plan.shape.clients = last + 1;

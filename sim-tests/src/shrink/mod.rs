@@ -32,12 +32,13 @@ pub struct ShrinkResult {
     pub smallest_plan: Plan,
     /// The number of candidate plans that were run.
     pub run_count: u64,
-    /// Whether no further reduction is possible. It is false if the search stopped because it reached its run
-    /// limit.
+    /// Whether the search finished before it reached its run limit, which means that it found no way to make
+    /// the plan smaller.
     pub is_minimal: bool,
 }
 
-/// Runs smaller candidate plans, and keeps each one that still violates the target invariant.
+/// Searches for a smaller version of a failing simulation plan. It runs candidate plans, and keeps each one
+/// that still violates the same invariant.
 struct PlanShrinker<'a> {
     smallest_plan: Plan,
     target_invariant: &'a str,
@@ -48,8 +49,8 @@ struct PlanShrinker<'a> {
 }
 
 impl PlanShrinker<'_> {
-    /// Runs the `candidate` plan, and keeps it as the smallest plan if it violates the target invariant.
-    /// Returns whether it was kept.
+    /// Simulates the `candidate` plan, and keeps it as the new smallest plan if it still violates the same
+    /// invariant. Returns whether it was kept.
     fn try_candidate(&mut self, candidate: Plan) -> bool {
         if candidate == self.smallest_plan || !self.has_runs_left() {
             return false;

@@ -3,8 +3,8 @@
 use super::PlanShrinker;
 use crate::plan::Plan;
 
-/// The shortest duration to which a plan's chaos phase (its requests and faults) is reduced. A shorter phase
-/// would leave no time for them.
+/// The shortest duration to which the shrinker reduces a plan's chaos phase, in which clients send requests
+/// and faults are injected.
 const CHAOS_PHASE_DURATION_MS_MIN: u64 = 100;
 
 pub(super) fn shorten_schedule(shrinker: &mut PlanShrinker<'_>) {
@@ -21,7 +21,8 @@ pub(super) fn shorten_schedule(shrinker: &mut PlanShrinker<'_>) {
     shrinker.try_change(|plan| plan.chaos_ms = schedule_end_ms(plan).max(CHAOS_PHASE_DURATION_MS_MIN));
 }
 
-/// Returns the first millisecond after the last operation has started and the last fault has ended.
+/// Returns the time in milliseconds by which all of the plan's operations have started and all of its faults
+/// have ended.
 fn schedule_end_ms(plan: &Plan) -> u64 {
     let operation_ends = plan.operations.iter().map(|operation| operation.at_ms + 1);
     let faults = plan.faults.iter().map(|planned| planned.at_ms + planned.lasts_ms + 1);

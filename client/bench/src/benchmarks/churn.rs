@@ -24,8 +24,8 @@ const CHURN_ROUNDS: usize = 18;
 const WARMUP_ROUNDS: usize = 9;
 const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Measures memory growth over several rounds. In each round, the same users log in and their sessions
-/// expire.
+/// Measures whether a node's memory usage grows as sessions are repeatedly created and expire. In each round,
+/// the same users log in again, and their new sessions then expire.
 pub(crate) async fn run(
     args: &BenchArgs,
     progress: &ProgressSpinner,

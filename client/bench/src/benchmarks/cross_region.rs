@@ -26,19 +26,21 @@ const CONCURRENT_REQUESTS: usize = 64;
 /// The size of the attribute value in each write, in bytes.
 const ATTRIBUTE_VALUE_BYTES: usize = 20;
 const ATTRIBUTE_NAME: &str = "f0";
-/// The number of sequential writes used to measure traffic without batching.
+/// The number of writes in the test of unbatched replication traffic. They are sent one at a time, so that
+/// each is replicated separately.
 const UNBATCHED_WRITE_COUNT: usize = 100;
 /// The pause between unbatched writes. It is longer than any batching delay, so each write is replicated
 /// separately.
 const UNBATCHED_WRITE_INTERVAL: Duration = Duration::from_millis(20);
-/// The number of writes that concurrent workers send to measure traffic with batching.
+/// The total number of writes in the test of batched replication traffic. They are sent concurrently, so that
+/// nodes replicate them in batches.
 const BATCHED_WRITE_COUNT: usize = 50_000;
 /// How long to measure background replication traffic while there are no writes.
 const IDLE_MEASUREMENT_DURATION: Duration = Duration::from_secs(2);
 /// The maximum time to wait for a write to reach the other regions, after which the benchmark fails.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long before a write's earliest possible arrival in the remote region the benchmark starts to poll for
-/// it. The earliest arrival is one one-way latency after the write is sent.
+/// How early the benchmark starts to poll the remote region for a write. Polling starts this long before the
+/// write can first arrive, which is the send time plus the one-way network latency.
 const POLL_LEAD_TIME: Duration = Duration::from_millis(5);
 
 /// The state that the cross-region benchmarks share: their sessions, a client in the region that receives the
@@ -101,7 +103,8 @@ impl<'a> CrossRegionBenchmarks<'a> {
         self.args
     }
 
-    /// Returns the number of regions other than the one that receives the writes, but at least 1.
+    /// Returns the number of regions to which writes are replicated: all except the writer's region. The
+    /// result is at least 1, so it is safe to divide by.
     pub(super) fn remote_region_count(&self) -> f64 {
         self.cluster.state().regions.len().saturating_sub(1).max(1) as f64
     }
@@ -189,8 +192,7 @@ impl<'a> CrossRegionBenchmarks<'a> {
         Ok(())
     }
 
-    /// Returns the total bytes that the region that receives the writes has sent to other regions, excluding
-    /// TLS overhead.
+    /// Returns the total bytes sent from the writer's region to all other regions, excluding TLS overhead.
     pub(super) async fn cross_region_sent_bytes(&self) -> Result<f64, CliError> {
         let statuses =
             self.cluster.fetch_node_statuses(&self.writer_client, Some(self.cluster.first_region())).await?;

@@ -14,8 +14,8 @@ use crate::report::BenchReport;
 /// store.
 const MEASUREMENT_ROUNDS: u64 = 3;
 const BATCHES_PER_ROUND: u64 = 60;
-/// The number of records in each write batch. Batches are large, like those in which a node periodically
-/// writes changed records to its database.
+/// The number of records in each write batch. It is large, to resemble the batches that a node writes during
+/// a checkpoint.
 const RECORDS_PER_BATCH: u64 = 1_000;
 /// The size of each record, in bytes. It corresponds to a session with 8 attributes of 64 bytes each.
 const RECORD_BYTES: usize = 700;

@@ -8,9 +8,8 @@ use super::scrape::scrape_sent_bytes;
 use crate::bench_cluster::BenchCluster;
 use crate::procfs;
 
-/// How long to wait for a node's background work to finish before measuring. In this time, the node writes
-/// changed records to its database, and runs two rounds of removing the version vector entries that earlier
-/// restarts left behind.
+/// How long to wait before measuring an idle node, so that its background work has finished. That work is a
+/// checkpoint, and two cleanup passes that remove obsolete version vector entries after node restarts.
 const WAIT_BEFORE_MEASUREMENT: Duration = Duration::from_secs(25);
 const MEASUREMENT_DURATION: Duration = Duration::from_secs(20);
 

@@ -18,12 +18,12 @@ use crate::sessions::{self, BENCH_NAMESPACE, LoginMode, SessionShape};
 use crate::workload::{Operation, OperationKind, Workload, WorkloadTarget, ZipfDistribution};
 
 const SESSION_COUNT: usize = 2_000;
-/// A cache size that lets all large sessions stay in memory until the node next writes changed records to its
-/// database.
+/// The node's cache size, in bytes. It is big enough that no large session is evicted between two
+/// checkpoints.
 const NODE_CACHE_BYTES: u64 = 512 << 20;
 const CONCURRENT_REQUESTS: u32 = 64;
-/// The minimum duration of the write workload. It is long enough for the node's periodic database writes
-/// (checkpoints) to reach their steady-state frequency.
+/// The minimum duration of the write workload. It is long enough for the node to settle into a steady rate of
+/// checkpoints to disk.
 const WRITE_WORKLOAD_DURATION_MIN: Duration = Duration::from_secs(40);
 /// The name of the extra attribute that the workloads read and write.
 const ATTRIBUTE_NAME: &str = "step";
@@ -136,7 +136,7 @@ async fn measure_request_costs(
     })
 }
 
-/// Sends a workload's requests as reads and writes of a single attribute, whatever the session's size.
+/// A workload target that reads or writes only one attribute per request, regardless of the session's size.
 struct SingleAttributeTarget {
     client: Client,
     session_ids: Arc<[SessionId]>,

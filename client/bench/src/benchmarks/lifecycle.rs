@@ -26,9 +26,9 @@ use crate::workload::{Workload, ZipfDistribution};
 const DELETE_AFTER_EXPIRY_MS: u64 = 5_000;
 const EXPIRY_SWEEP_INTERVAL_MS: u64 = 60_000;
 const USAGE_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of consecutive samples with unchanged disk usage after which compaction counts as finished. The
-/// samples last longer than a node needs to start a compaction: one periodic database write (checkpoint),
-/// plus the two checks that trigger the compaction.
+/// The number of consecutive samples that must show the same disk usage before the benchmark assumes that
+/// compaction has finished. A shorter wait could end before compaction starts, which can take one checkpoint
+/// interval plus two of the node's periodic compaction checks.
 const UNCHANGED_DISK_SAMPLES_MIN: usize = 40;
 const WORKLOAD_DURATION_S: u64 = 20;
 /// The number of concurrent requests while creating sessions.
@@ -43,8 +43,8 @@ struct UsageSampler<'a> {
     phases: Vec<BenchmarkPhase>,
 }
 
-/// Tracks a node's memory and disk usage while `args.sessions` sessions are created, read, updated, reloaded
-/// after a restart, and expire.
+/// Tracks a node's memory and disk usage over the life cycle of `args.sessions` sessions: create, read,
+/// update, node restart and expiry.
 pub(crate) async fn run(
     args: &BenchArgs,
     progress: &ProgressSpinner,
@@ -139,8 +139,8 @@ impl UsageSampler<'_> {
         }
     }
 
-    /// Samples memory and disk usage until all sessions have expired and been deleted. One record for each of
-    /// the `user_count` users remains.
+    /// Samples memory and disk usage until all sessions have expired and been deleted. `user_count` is the
+    /// number of per-user records, which are not deleted with the sessions.
     async fn sample_until_sessions_deleted(&mut self, user_count: usize) -> Result<(), CliError> {
         self.phases.push(BenchmarkPhase { name: "expire", start_s: self.started_at.elapsed().as_secs_f64() });
         loop {

@@ -22,6 +22,6 @@ pub(crate) mod touches;
 
 use std::time::Duration;
 
-/// A wait slightly longer than the interval at which a node writes changed records to its database (a
-/// checkpoint). After two such waits without writes, all changed records are in the database.
+/// A duration slightly longer than a node's checkpoint interval. Once writes have stopped, waiting twice this
+/// long ensures that the node has saved all changed records to its database.
 const CHECKPOINT_WAIT: Duration = Duration::from_secs(6);

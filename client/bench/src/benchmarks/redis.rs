@@ -49,8 +49,8 @@ pub(super) enum RedisPersistence {
 }
 
 impl RedisServer {
-    /// Starts Redis with the certificate of the cluster's first node. Returns `None` if `redis-server` is not
-    /// installed.
+    /// Starts a Redis server that uses the TLS certificate of the cluster's first node. Returns `None` if
+    /// `redis-server` is not installed.
     pub(super) async fn start(
         state: &ClusterState,
         persistence: RedisPersistence,
@@ -108,9 +108,9 @@ impl RedisServer {
         Ok(Some(redis))
     }
 
-    /// Stores `sessions` sessions in Redis, as hashes with the same fields as the benchmark sessions.
-    /// `redis-benchmark` picks keys at random, so this sends ten requests per session to create nearly all of
-    /// them.
+    /// Stores about `sessions` sessions in Redis, each as a hash with the attributes in `shape`.
+    /// `redis-benchmark` picks keys at random, so this sends ten times as many requests as sessions, which
+    /// creates nearly every key.
     pub(super) async fn populate_sessions(&self, sessions: u32, shape: SessionShape) -> Result<(), CliError> {
         let fields = (0..u64::from(shape.attribute_count))
             .flat_map(|field| [shape.attribute_name(field), filler_value(shape)]);

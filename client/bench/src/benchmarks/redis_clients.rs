@@ -13,12 +13,12 @@ use crate::report::BenchReport;
 use crate::{DEFAULT_SINGLE_REGION, procfs};
 
 const SESSION_VALUE_BYTES: usize = 512;
-/// The Redis key pattern for sessions with a non-JSON value. `redis-benchmark` replaces `__rand_int__` with
-/// 12 digits, which makes the keys as long as those of Express sessions.
+/// The pattern from which `redis-benchmark` generates keys for non-JSON sessions. It replaces `__rand_int__`
+/// with 12 digits, so the keys are as long as those of the Express web framework's sessions.
 const SESSION_KEY_PATTERN: &str = "sess:0123456789abcdefghij__rand_int__";
 const JSON_SESSION_KEY_PATTERN: &str = "sess:json456789abcdefghij__rand_int__";
-/// The beginning of an Express session in JSON. `redis-benchmark` puts a random number into the `views`
-/// field, so each write changes that field.
+/// The start of a JSON session value in the format of the Express web framework. `redis-benchmark` puts a
+/// random number into the `views` field, so each write changes that field.
 const JSON_SESSION_PREFIX: &str =
     r#"{"cookie":{"originalMaxAge":600000,"httpOnly":true,"path":"/"},"views":"__rand_int__","cart":""#;
 const SESSION_TTL_S: &str = "3600";
@@ -26,16 +26,18 @@ const THROUGHPUT_TEST_KEY_COUNT: u32 = 10_000;
 /// The number of keys that are stored before memory usage is first measured.
 const MEMORY_TEST_INITIAL_KEY_COUNT: u32 = 200_000;
 const MEMORY_TEST_ADDED_KEY_COUNT: u32 = 400_000;
-/// The pipeline depths to test, as (depth, goal for `SET`, goal for `GET`). Each goal is a ratio of the
-/// node's throughput to that of Redis.
+/// The Redis pipeline depths to test, each with its throughput goals, as (depth, goal for `SET`, goal for
+/// `GET`). A goal is the desired ratio of the node's throughput to Redis's throughput.
 const PIPELINE_DEPTHS_AND_TARGETS: [(u32, &str, &str); 2] =
     [(1, "≥ 1", "≥ 1"), (PIPELINE_DEPTH, "≥ 1.1", "≥ 1.3")];
 const UNPIPELINED_REQUESTS_PER_ROUND: u32 = 20_000;
 const PIPELINE_DEPTH: u32 = 16;
-/// The number of measurement rounds, of which the median throughput ratio is reported. Each short round
-/// measures the node and then Redis, because a shared machine's speed varies from second to second.
+/// The number of rounds in a throughput comparison. The median of their results is reported. Each round
+/// briefly measures the node and then Redis, so that changes in the machine's speed affect both servers
+/// alike.
 const MEASUREMENT_ROUNDS: usize = 15;
-/// The CPU time, in microseconds, that a node must stay below during one `CHECKPOINT_WAIT` to count as idle.
+/// A node counts as idle if it uses less than this much CPU time, in microseconds, during one polling
+/// interval (`CHECKPOINT_INTERVAL_WITH_MARGIN`).
 const IDLE_CPU_THRESHOLD_US: u64 = 200_000;
 const IDLE_POLL_ATTEMPTS_MAX: usize = 20;
 
@@ -110,7 +112,8 @@ async fn compare_throughput(
 }
 
 /// Compares the node's `SET` throughput with that of a Redis server that has its append-only file (AOF)
-/// enabled. That comparison is fairer, because a node also logs its writes.
+/// enabled. This is fairer than comparing with a Redis server without persistence, because a node also logs
+/// its writes to disk.
 async fn compare_throughput_with_aof(
     servers: ServerConnectionArgs<'_>,
     report: &mut BenchReport,

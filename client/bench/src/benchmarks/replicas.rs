@@ -30,9 +30,9 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
     Ok(())
 }
 
-/// Measures a region with `nodes` nodes, and returns two CPU times in microseconds. The first is the total of
-/// all nodes per write. The second is the echo server's time per message of the same size, or `None` if the
-/// echo server was not measured.
+/// Measures the CPU time per write, summed over all nodes, in a region with `nodes` nodes. Also returns a
+/// baseline, if it was measured: a gRPC echo server's CPU time per message of the same size. Both values are
+/// in microseconds.
 async fn measure_write_cpu_us(
     args: &BenchArgs,
     nodes: u16,

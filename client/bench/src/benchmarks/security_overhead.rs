@@ -15,11 +15,12 @@ use crate::targets::{ClientLibraryTarget, RequestTemplate};
 use crate::workload::{Workload, ZipfDistribution};
 
 const SESSION_COUNT: usize = 10_000;
-/// The number of measurement rounds. Each round measures the cluster without the security features and then
-/// the cluster with them, because a shared machine's speed varies from minute to minute.
+/// The number of measurement rounds. Each round measures both clusters, one without the security features and
+/// one with them, so that changes in the machine's speed affect both alike.
 const MEASUREMENT_ROUNDS: usize = 3;
 
-/// A cluster with or without the security features, and the CPU costs measured on it so far.
+/// One of the two clusters that the benchmark compares (security features on or off), with the CPU costs
+/// measured on it so far.
 struct ClusterUnderTest {
     name: &'static str,
     cluster: BenchCluster,

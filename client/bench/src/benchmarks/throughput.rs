@@ -32,8 +32,8 @@ pub(crate) const THROUGHPUT_BENCHMARKS: [BenchmarkKind; 7] =
         BenchmarkKind::Mix,
     ];
 
-/// The number of concurrent requests that the node receives in the comparison with Redis. It is close to the
-/// 800 requests that `redis-benchmark` keeps in flight.
+/// The number of concurrent requests sent to the node when it is compared with Redis. It is close to the 800
+/// requests that `redis-benchmark` keeps in flight to Redis, so both servers have a similar load.
 const REDIS_COMPARISON_CONCURRENCY: u32 = 640;
 
 /// The single-region throughput benchmarks, with the sessions and connections that they share.

@@ -21,30 +21,32 @@ const SESSION_COUNT: u32 = 2_000;
 const REQUEST_INTERVAL_MS_MEAN: u64 = 400;
 const REQUEST_INTERVAL_MS_MIN: u64 = 200;
 const REQUEST_INTERVAL_MS_MAX: u64 = 600;
-/// On average, one in this many requests is a read. The rest are touches, which extend the session's idle
-/// timeout.
+/// Each request is a read with a probability of 1 in this number. All other requests are touches, which
+/// extend the session's idle timeout.
 const TOTAL_REQUESTS_PER_READ: u32 = 10;
-/// An idle timeout so short that every touch (extension of the timeout) is replicated. A node skips a touch
-/// only within 1/20 of the idle timeout after the previous one, and here all requests are further apart than
-/// that.
+/// The session idle timeout for the run in which every touch (a request that extends the timeout) is
+/// replicated. A node skips a touch that comes within 1/20 of the timeout (150 ms) after the previous one,
+/// but the benchmark's requests are at least 200 ms apart.
 const SHORT_IDLE_TIMEOUT_MS: u64 = 3_000;
-/// An idle timeout so long that a node skips most touches (extensions of the timeout) instead of replicating
-/// them. It models the default of 30 minutes with one click every 10 seconds, sped up 25 times.
+/// The session idle timeout for the run in which nodes skip most touches (requests that extend the timeout)
+/// instead of replicating them. It equals 180 request intervals, like the default timeout of 30 minutes for a
+/// user who clicks every 10 seconds.
 const LONG_IDLE_TIMEOUT_MS: u64 = REQUEST_INTERVAL_MS_MEAN * 180;
-/// The period over which the sessions are created. It equals the minimum interval between a session's
-/// replicated touches (1/20 of the idle timeout), so that those touches are spread evenly over time.
+/// The period over which the sessions are gradually created. A node replicates a session's idle timeout
+/// extension at most once in this period (1/20 of the timeout), so staggering the sessions over it spreads
+/// the replication traffic evenly.
 const RAMP_UP_DURATION: Duration = Duration::from_millis(LONG_IDLE_TIMEOUT_MS / 20);
 /// The time from creating the first session until all sessions are active.
 const WARMUP_DURATION: Duration = RAMP_UP_DURATION.saturating_add(Duration::from_secs(1));
-/// How long traffic is measured. It is long enough for each session to replicate about three touches, even
-/// with `LONG_IDLE_TIMEOUT_MS`.
+/// How long traffic is measured. In this time, each session's idle timeout extension is replicated about
+/// three times, even with `LONG_IDLE_TIMEOUT_MS`.
 const MEASUREMENT_DURATION: Duration = Duration::from_secs(12);
 
 const PHASE_MEASURING: u8 = 1;
 const PHASE_FINISHED: u8 = 2;
 
-/// The state that all simulated users share: whether the measurement is running, and how many touch requests
-/// it has counted.
+/// The counters of touch requests (idle timeout extensions) that all simulated users share, and the benchmark
+/// phase, which determines when they count.
 #[derive(Default)]
 struct TouchMeasurementState {
     measurement_phase: AtomicU8,
@@ -60,8 +62,8 @@ struct TouchTraffic {
     replicated_fraction: f64,
 }
 
-/// Measures the cross-region traffic per touch (extension of a session's idle timeout): first when every
-/// touch is replicated, and then when most are skipped.
+/// Measures the cross-region traffic per touch, which is a request that extends a session's idle timeout. In
+/// the first run, nodes replicate every touch. In the second, they coalesce touches and replicate only a few.
 pub(crate) async fn run(
     benchmarks: &CrossRegionBenchmarks<'_>,
     report: &mut BenchReport,

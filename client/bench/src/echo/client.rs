@@ -127,8 +127,9 @@ impl EchoStream {
     }
 }
 
-/// Wakes the longest-waiting worker for each response, because responses arrive in request order. If the
-/// stream ends or a response has the wrong size, fails all requests that are still waiting.
+/// Reads the responses from an echo stream, and wakes the worker that is waiting for each one. Responses
+/// arrive in request order. If the stream ends or a response has the wrong size, fails all requests that are
+/// still waiting.
 async fn dispatch_responses(
     mut responses: Streaming<Bytes>,
     response_bytes: usize,

@@ -42,7 +42,7 @@ pub(crate) struct RequestStats {
     slowest_ms: u64,
 }
 
-/// Counts of the sessions that the soak test's final check found to be incorrect in one region, by kind of
+/// The number of incorrect sessions that the soak test's final check found in one region, for each kind of
 /// error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct RegionAnomalies {
@@ -59,7 +59,8 @@ pub(crate) struct RegionAnomalies {
 struct SoakReport {
     #[serde(flatten)]
     calls: RequestStats,
-    /// The number of sessions without an acknowledged logout.
+    /// The number of sessions that were created and not logged out. It includes sessions whose logout request
+    /// failed.
     sessions: usize,
     /// The number of sessions whose logout was acknowledged.
     ended_sessions: usize,

@@ -22,8 +22,8 @@ const ACTIVITY_ROUND_INTERVAL: Duration = Duration::from_millis(50);
 /// session.
 const LIVE_SESSIONS_PER_USER_MAX: usize = 200;
 
-/// A simulated user logs out once in this many rounds of activity, even if it has fewer than
-/// [`LIVE_SESSIONS_PER_USER_MAX`] sessions. Short runs therefore check logouts too.
+/// The number of activity rounds between a simulated user's periodic logouts. Without these logouts, a short
+/// run would test none, because its users would never reach [`LIVE_SESSIONS_PER_USER_MAX`].
 const ROUNDS_PER_LOGOUT: usize = 4;
 
 /// The maximum number of sessions that a simulated user creates in total. After that, the user only reuses
@@ -56,7 +56,8 @@ pub(crate) struct TrackedSession {
     revocation_state: RevocationState,
 }
 
-/// A way in which a region's copy of a session contradicts the acknowledged writes.
+/// A kind of mismatch between a session that was read from a region and the writes that the cluster
+/// acknowledged for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SessionAnomaly {
     LostSessionOrWrite,
@@ -69,8 +70,9 @@ impl TrackedSession {
         self.revocation_state == RevocationState::Revoked
     }
 
-    /// Compares the session's counter in one region with the acknowledged writes, and returns any
-    /// contradiction. `visits` is the counter's value, or `None` if the region reports no live session.
+    /// Checks a session that was read from one region against the writes that the cluster acknowledged, and
+    /// returns the mismatch, if any. `visits` is the value read from the session's visit counter, or `None`
+    /// if the region has no live session.
     pub(super) fn detect_anomaly(&self, visits: Option<i64>) -> Option<SessionAnomaly> {
         match (self.revocation_state, visits) {
             (RevocationState::Revoked, Some(_)) => Some(SessionAnomaly::LiveAfterLogout),
@@ -178,9 +180,9 @@ impl RequestStats {
         outcome.map_err(|error| self.record_error(&error)).ok()
     }
 
-    /// Awaits a counter increment and records its outcome. A lost response counts as an unknown outcome
-    /// instead of a failure, because the client does not retry an increment at another node, which could
-    /// apply it twice.
+    /// Awaits a request that increments a session's counter, and records its outcome in these statistics. A
+    /// lost response counts as an unknown outcome instead of a failure. The client cannot safely retry it on
+    /// another node, because the increment could be applied twice.
     async fn track_increment<T>(&mut self, request: impl Future<Output = Result<T, Error>>) -> Option<T> {
         match self.count_and_time_request(request).await {
             Err(Error::Unavailable(_) | Error::DeadlineExceeded) => {

@@ -14,9 +14,9 @@ const SESSIONS_PER_BATCH_READ: usize = 200;
 /// How long to wait for replication to deliver outstanding writes, in milliseconds.
 const REPLICATION_TIMEOUT_MS: u64 = 60_000;
 
-/// Reads the simulated users' sessions from the client's region, and counts those that contradict the
-/// acknowledged writes. Replication may lag, so incorrect sessions are read again until they are correct or
-/// `REPLICATION_TIMEOUT_MS` elapses.
+/// Reads the simulated users' sessions from the client's region, and counts the sessions that do not match
+/// the writes that the cluster acknowledged. Replication may lag, so incorrect sessions are read again until
+/// they are correct or `REPLICATION_TIMEOUT_MS` elapses.
 pub(super) async fn verify_region(
     client: &Client,
     namespace: &str,

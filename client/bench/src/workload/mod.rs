@@ -112,8 +112,8 @@ struct RunningWorkload<T> {
     recorder: LatencyRecorder,
     measurement_phase: AtomicU8,
     started_at: Instant,
-    /// The number of requests that workers have taken from the fixed-rate schedule. It determines the next
-    /// request's send time.
+    /// The number of requests that have been assigned a send time so far, when the workload runs at a fixed
+    /// rate. The next request's send time is computed from it.
     scheduled_request_count: AtomicU64,
 }
 

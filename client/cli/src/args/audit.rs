@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
-/// What to do with an audit log.
+/// The subcommands of `sojourn audit`, which verifies audit logs.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Example:

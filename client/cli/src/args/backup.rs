@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::namespace::CopyArgs;
 
-/// Arguments of `backup`.
+/// The arguments of `sojourn backup`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
@@ -19,12 +19,12 @@ pub(crate) struct BackupArgs {
     /// Parent directory for backups; it is created if necessary.
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
-    /// The key, and whom to ask.
+    /// The encryption key file, the region to back up from, and the request timeout.
     #[command(flatten)]
     pub(crate) copy: CopyArgs,
 }
 
-/// Arguments of `restore`.
+/// The arguments of `sojourn restore`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -41,7 +41,7 @@ pub(crate) struct RestoreArgs {
     /// Only check that the files are complete and intact, without contacting a cluster.
     #[arg(long)]
     pub(crate) verify: bool,
-    /// The key, and whom to ask.
+    /// The encryption key file, the region to restore into, and the request timeout.
     #[command(flatten)]
     pub(crate) copy: CopyArgs,
 }

@@ -1,4 +1,4 @@
-//! Arguments of the commands about a local cluster.
+//! Arguments of the commands that run a local cluster, and that manage or inspect a cluster's nodes.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use sojourn_toolkit::args::shared::ClusterShape;
 
 use super::node_change::{DrainArgs, RemoveArgs, ReplaceArgs, ReweightArgs};
 
-/// Arguments of `up`.
+/// The arguments of `sojourn up`, which runs a local cluster.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
@@ -22,7 +22,7 @@ start over. Never use these certificates or keys in production.
 Nodes listen on consecutive ports. The console, metrics and Redis ports are enabled by default
 only if the base port is 7001 and the default ports are free.")]
 pub(crate) struct UpArgs {
-    /// The cluster.
+    /// The cluster's regions, the number of nodes in each, and the emulated network between the regions.
     #[command(flatten)]
     pub(crate) shape: ClusterShape,
     /// gRPC port of the first node [default: 7001, or the existing cluster's port].
@@ -36,7 +36,7 @@ pub(crate) struct UpArgs {
     pub(crate) redis_port: Option<u16>,
 }
 
-/// Arguments of `demo`.
+/// The arguments of `sojourn demo`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
@@ -55,7 +55,8 @@ pub(crate) struct DemoArgs {
     pub(crate) wan: Duration,
 }
 
-/// What to do with the links of a running cluster.
+/// The subcommands of `sojourn link`, which control the emulated network between the regions of a local
+/// cluster.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:
@@ -117,7 +118,7 @@ relayed through it. To cut all links of a region, use `sojourn link isolate`.")]
     List,
 }
 
-/// What to do with the nodes of a running cluster.
+/// The subcommands of `sojourn node`, which manage the nodes of a running cluster.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:
@@ -184,7 +185,7 @@ Examples:
     },
 }
 
-/// Which node to ask.
+/// The `--node` option, which selects the node that a command connects through.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct NodeName {
     /// Connect through this node. Another node of its region may respond.
@@ -192,7 +193,7 @@ pub(crate) struct NodeName {
     pub(crate) node: Option<String>,
 }
 
-/// Arguments of `status`.
+/// The arguments of `sojourn status`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:

@@ -9,7 +9,7 @@ use sojourn_toolkit::args::shared::Reach;
 
 use super::namespace::NAMESPACE_ARGUMENT;
 
-/// The sessions of a principal.
+/// The arguments of `sojourn principal`, which lists or revokes the sessions of a user or machine.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -23,15 +23,15 @@ Examples:
 A principal is the user or machine that a session is logged in as. A session has a principal
 only if one was set, for example with `sojourn session create --principal alice`.")]
 pub(crate) struct PrincipalArgs {
-    /// What to do.
+    /// The `sojourn principal` subcommand to run.
     #[command(subcommand)]
     pub(crate) command: PrincipalCommand,
-    /// Where it is asked.
+    /// The region or node to send requests to, the namespace, and the request timeout.
     #[command(flatten)]
     pub(crate) reach: Reach,
 }
 
-/// What to do with a principal's sessions.
+/// The subcommands of `sojourn principal`, which list or revoke the sessions of a user or machine.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PrincipalCommand {
     /// List a principal's sessions, most recent login first.
@@ -60,7 +60,7 @@ Examples:
         /// Reason to record with the revocation.
         #[arg(long, default_value = "ended")]
         reason: String,
-        /// How the write is kept.
+        /// The consistency level and durability of the revocation.
         #[command(flatten)]
         write: WriteArgs,
         /// Wait until these regions, or all regions, have applied the revocation.
@@ -98,7 +98,7 @@ local region. The exit code is 5 if a region listed in --wait has not applied th
         /// ID of a session to keep valid, or - to read the ID from standard input.
         #[arg(long, value_name = "ID", allow_hyphen_values = true)]
         keep: Option<String>,
-        /// How the write is kept.
+        /// The consistency level and durability of the logout.
         #[command(flatten)]
         write: WriteArgs,
         /// Wait until these regions, or all regions, have applied the logout.
@@ -107,7 +107,8 @@ local region. The exit code is 5 if a region listed in --wait has not applied th
     },
 }
 
-/// What a namespace demands of its sessions.
+/// The arguments of `sojourn policy`, which shows or sets a namespace's timeouts, limits and default
+/// consistency levels.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -119,15 +120,15 @@ Examples:
 A policy sets a namespace's timeouts, limits and default consistency levels. `set` replaces the
 whole policy. Settings that you omit fall back to the node configuration.")]
 pub(crate) struct PolicyArgs {
-    /// What to do.
+    /// The `sojourn policy` subcommand to run.
     #[command(subcommand)]
     pub(crate) command: PolicyCommand,
-    /// Where it is asked.
+    /// The region or node to send requests to, the namespace, and the request timeout.
     #[command(flatten)]
     pub(crate) reach: Reach,
 }
 
-/// What to do with a policy.
+/// The subcommands of `sojourn policy`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PolicyCommand {
     /// Show a namespace's policy.
@@ -144,7 +145,8 @@ pub(crate) enum PolicyCommand {
     Set(PolicySetArgs),
 }
 
-/// A policy.
+/// The arguments of `sojourn policy set`: a namespace, and its new timeouts, limits and default consistency
+/// levels.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

@@ -9,18 +9,18 @@ use sojourn_files::quantity::{parse_bytes, parse_duration};
 use super::JSON_OUTPUT;
 use super::namespace::NamespaceArgs;
 
-/// Where a feed comes from.
+/// The options that select which namespace's change feed to read, and from which region.
 #[derive(Args, Debug)]
 pub(crate) struct FeedSource {
-    /// Of which namespace.
+    /// The namespace whose change feed is read.
     #[command(flatten)]
     pub(crate) namespace: NamespaceArgs,
-    /// Whom to ask.
+    /// The region to read the change feed from, and the connection timeout.
     #[command(flatten)]
     pub(crate) teller: FeedTeller,
 }
 
-/// Who tells it.
+/// The `--region` and `--timeout` options of `sojourn watch`, `sojourn archive` and `sojourn explain`.
 #[derive(Args, Debug)]
 pub(crate) struct FeedTeller {
     /// Region to send requests to [default: the first that responds].
@@ -31,7 +31,7 @@ pub(crate) struct FeedTeller {
     pub(crate) timeout: Duration,
 }
 
-/// Arguments of `watch`.
+/// The arguments of `sojourn watch`, which streams session events.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -45,7 +45,7 @@ event. The session key identifies a session across events, but it cannot be used
 ID. With --cursor, the feed position is saved after each batch of events, and the next run
 resumes from it.")]
 pub(crate) struct WatchArgs {
-    /// Where from.
+    /// The namespace whose events are printed, and the region to read them from.
     #[command(flatten)]
     pub(crate) source: FeedSource,
     /// Show only events for this principal's sessions.
@@ -68,7 +68,7 @@ pub(crate) struct WatchArgs {
     pub(crate) json: bool,
 }
 
-/// Arguments of `archive`.
+/// The arguments of `sojourn archive`, which writes revoked and expired sessions to files.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -82,13 +82,14 @@ its final state if the nodes still have it. A \"missed\" event marks a gap in th
 The feed position is saved in the file `cursor` in the same directory, and the next run resumes
 from it. If this command crashes, the last few sessions may be archived twice.")]
 pub(crate) struct ArchiveArgs {
-    /// Where from.
+    /// The namespace whose sessions are archived, and the region to read them from.
     #[command(flatten)]
     pub(crate) source: FeedSource,
     /// Archive directory; it is created if necessary.
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: PathBuf,
-    /// Start a new file before the current one exceeds this size; a larger session gets its own file.
+    /// Start a new file before the current one exceeds this size; a session that is larger than this gets its
+    /// own file.
     #[arg(long, value_parser = parse_bytes, default_value = "64MiB", value_name = "BYTES")]
     pub(crate) file_bytes_max: u64,
     /// Exit after archiving at least this many sessions [default: run until Ctrl-C].
@@ -96,7 +97,7 @@ pub(crate) struct ArchiveArgs {
     pub(crate) count: Option<u64>,
 }
 
-/// Arguments of `explain`.
+/// The arguments of `sojourn explain`, which shows a session's writes and the state of its replicas.
 #[derive(Args, Debug)]
 #[command(
     override_usage = "sojourn explain [OPTIONS] [NAMESPACE] <ID>",
@@ -117,16 +118,17 @@ pub(crate) struct ExplainArgs {
     /// Session ID, or - to read it from standard input.
     #[arg(value_name = "ID", allow_hyphen_values = true, default_value = "", hide_default_value = true)]
     pub(crate) id: String,
-    /// Namespace of the session, as an alternative to the argument.
+    /// Namespace of the session, as an alternative to the positional argument.
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
-    /// Whom to ask.
+    /// The region to send the request to, and the connection timeout.
     #[command(flatten)]
     pub(crate) teller: FeedTeller,
 }
 
 impl ExplainArgs {
-    /// The namespace and the id. One argument alone is the id, whatever it begins with.
+    /// Returns the namespace and the session ID. A single positional argument is always taken as the session
+    /// ID. Fails if the namespace is given both as a positional argument and with `--namespace`.
     pub(crate) fn session(&self) -> Result<(&str, &str), String> {
         match (&self.namespace, self.id.as_str()) {
             (None, "") => Ok(("default", &self.first)),

@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use super::namespace::NAMESPACE_ARGUMENT;
 
-/// What to do with grants.
+/// The subcommands of `sojourn access`, which tests access control rules.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Example:
@@ -30,7 +30,7 @@ code is 1 if access is denied. This command does not contact a cluster.")]
         /// Namespace of the request; required for methods that operate on a namespace.
         #[arg(value_name = "NAMESPACE", id = NAMESPACE_ARGUMENT, conflicts_with = "namespace")]
         argument: Option<String>,
-        /// Namespace of the request, as an alternative to the argument.
+        /// Namespace of the request, as an alternative to the positional argument.
         #[arg(long, value_name = "NAME")]
         namespace: Option<String>,
         /// Grants file to check.

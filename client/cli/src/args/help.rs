@@ -1,4 +1,5 @@
-//! The layout of the help: commands in groups, and cluster flags only where they apply.
+//! Lays out the `--help` output. It groups the commands by task, and shows the cluster selection flags only
+//! for commands that use them.
 
 use std::fmt::Write;
 
@@ -7,7 +8,8 @@ use sojourn_toolkit::args::access::HEADING;
 
 use super::Cli;
 
-/// Every visible command, by task.
+/// The sections of the command list in `--help`, as `(heading, command names)` pairs. Every visible command
+/// is in one section.
 pub(super) const GROUPS: [(&str, &[&str]); 7] = [
     ("Try it locally", &["demo", "up", "link"]),
     ("Sessions", &["session", "principal", "policy", "watch", "explain", "archive"]),
@@ -20,7 +22,8 @@ pub(super) const GROUPS: [(&str, &[&str]); 7] = [
 
 const LOCAL: &[&str] = &["data", "context"];
 
-/// Commands that use only some of the cluster flags, or none.
+/// The cluster selection flags that each command's help shows, as `(command path, flag names)` pairs. A
+/// command that is not listed shows all of those flags.
 const CLUSTER_FLAGS: [(&str, &[&str]); 18] = [
     ("up", &["data"]),
     ("bench", &["data"]),
@@ -42,7 +45,8 @@ const CLUSTER_FLAGS: [(&str, &[&str]); 18] = [
     ("manual", &[]),
 ];
 
-/// A test runs these examples in order, and expects a failure exactly where the comment says "fails".
+/// The examples and exit codes at the end of `sojourn --help`. A test runs the examples in order, and expects
+/// an example to fail only if its comment says "fails".
 pub(super) const EXAMPLES: &str = "\
 Examples (run `sojourn up` first, and these in a second terminal):
   sojourn status
@@ -61,7 +65,7 @@ confirmed as widely as requested.
 
 Run `sojourn help COMMAND` for a command's options and examples.";
 
-/// The parser of the command line.
+/// Builds the command-line parser, with the custom layout of the `--help` output.
 pub(crate) fn command() -> Command {
     let command = Cli::command();
     let flags: Vec<Arg> =
@@ -77,7 +81,8 @@ pub(crate) fn command() -> Command {
     })
 }
 
-/// clap has no headings for subcommands, so they are listed in the help template.
+/// Renders the command list for `--help`, grouped under headings. This is necessary because clap does not
+/// support headings for subcommands.
 fn groups(command: &Command) -> String {
     let mut text = String::new();
     for (heading, names) in GROUPS {
@@ -92,12 +97,14 @@ fn groups(command: &Command) -> String {
     text
 }
 
-/// Hides the unused cluster flags of a subcommand. They stay accepted, because scripts pass them to every command.
-/// A subcommand's own definition of a global flag takes the place of the inherited one.
+/// Hides from the help of the subcommand at `path` all `flags` that are not listed in `used`. Hidden flags
+/// are still accepted, because scripts pass them to every command.
 fn show_only(command: Command, path: &[&str], flags: &[Arg], used: &[&str]) -> Command {
     match path.split_first() {
         Some((name, rest)) => command.mut_subcommand(name, |below| show_only(below, rest, flags, used)),
         None => {
+            // Redefine each global flag on the subcommand. In clap, that definition replaces the inherited
+            // one.
             command.args(flags.iter().map(|flag| flag.clone().hide(!used.contains(&flag.get_id().as_str()))))
         }
     }

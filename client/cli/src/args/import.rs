@@ -1,4 +1,4 @@
-//! Arguments of `import`.
+//! Arguments of `sojourn import`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use sojourn_files::quantity::parse_duration;
 
-/// What is taken over.
+/// The subcommands of `sojourn import`, one for each system that sessions can be migrated from.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Example:\n  sojourn import redis --from 10.0.0.5:6379 --prefix sess:")]
 pub(crate) enum ImportCommand {
@@ -14,7 +14,7 @@ pub(crate) enum ImportCommand {
     Redis(ImportRedisArgs),
 }
 
-/// Arguments of `import redis`.
+/// The arguments of `sojourn import redis`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -44,7 +44,7 @@ pub(crate) struct ImportRedisArgs {
     /// File that contains the target node's Redis password.
     #[arg(long, value_name = "FILE")]
     pub(crate) to_password_file: Option<PathBuf>,
-    /// Keep running, and copy changes and deletions again after each pause of this length.
+    /// Keep running and copy new changes and deletions, pausing this long between passes.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) every: Option<Duration>,
 }

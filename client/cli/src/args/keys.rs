@@ -1,8 +1,8 @@
-//! Keys.
+//! Arguments of `sojourn keys`.
 
 use clap::Subcommand;
 
-/// What there is to know of keys.
+/// The subcommands of `sojourn keys`, which reports on the nodes' cryptographic keys.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Example:\n  sojourn keys status")]
 pub(crate) enum KeysCommand {

@@ -1,4 +1,4 @@
-//! The arguments of every command.
+//! The command-line arguments of every `sojourn` command.
 
 mod audit;
 mod backup;
@@ -54,26 +54,26 @@ pub(crate) struct Cli {
     /// Shorthand for --output json.
     #[arg(long = "json", id = JSON_OUTPUT, global = true)]
     pub(crate) json: bool,
-    /// Which cluster it is about.
+    /// The options that select the cluster that the command runs against.
     #[command(flatten)]
     pub(crate) access: AccessArgs,
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// The name by which clap knows the general --json. A command that has an argument of this name
-/// does not get the general one as well.
+/// The clap argument ID of the global `--json` flag. If a subcommand defines its own argument with this ID,
+/// that argument replaces the global flag.
 const JSON_OUTPUT: &str = "json_output";
 
 impl Cli {
-    /// How results are printed.
+    /// Returns the output format that `--json` or `--output` selects.
     pub(crate) fn format(&self) -> Format {
         if self.json { Format::Json } else { self.output }
     }
 }
 
-/// What to do.
+/// The top-level subcommands of `sojourn`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a multi-region cluster on this machine until Ctrl-C.
@@ -145,7 +145,7 @@ pub(crate) enum Command {
     Soak(SoakArgs),
     /// Benchmark throughput, latency, CPU, bandwidth and memory.
     Bench(BenchArgs),
-    /// The bare tonic server that `bench` starts.
+    /// Run the gRPC echo server that `sojourn bench` starts as a performance baseline.
     #[command(hide = true)]
     BenchEcho(EchoArgs),
     /// Print a shell completion script.
@@ -154,16 +154,16 @@ pub(crate) enum Command {
     Manual(ManualArgs),
 }
 
-/// Arguments of `manual`.
+/// The arguments of `sojourn manual`, which writes the man pages.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  sojourn manual ~/.local/share/man/man1")]
 pub(crate) struct ManualArgs {
-    /// An existing directory.
+    /// Directory to write the man pages to; it must already exist.
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
 }
 
-/// Arguments of `completions`.
+/// The arguments of `sojourn completions`, which prints a shell completion script.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Example:\n  sojourn completions bash > ~/.local/share/bash-completion/completions/sojourn"

@@ -7,47 +7,48 @@ use clap::{Args, Subcommand};
 use sojourn_files::quantity::parse_duration;
 use sojourn_toolkit::args::levels::WriteArgs;
 
-/// A namespace, as an argument or by its flag.
+/// An optional namespace name, given either as a positional argument or with `--namespace`.
 #[derive(Args, Debug)]
 pub(crate) struct NamespaceArgs {
     /// Namespace to use [default: default].
     #[arg(value_name = "NAMESPACE", id = NAMESPACE_ARGUMENT)]
     argument: Option<String>,
-    /// Namespace to use, as an alternative to the argument.
+    /// Namespace to use, as an alternative to the positional argument.
     #[arg(long = "namespace", value_name = "NAME", id = "namespace", conflicts_with = NAMESPACE_ARGUMENT)]
     flag: Option<String>,
 }
 
-/// The name by which clap knows a namespace that is no flag.
+/// The clap argument ID of the positional `NAMESPACE` argument, as opposed to the `--namespace` flag.
 pub(super) const NAMESPACE_ARGUMENT: &str = "namespace_argument";
 
 impl NamespaceArgs {
-    /// The one that was named, or the default one.
+    /// Returns the namespace given on the command line, or "default" if none was given.
     pub(crate) fn name(&self) -> &str {
         self.argument.as_deref().or(self.flag.as_deref()).unwrap_or("default")
     }
 }
 
-/// A namespace that must be named: nobody is to log the default one out by leaving a word out.
+/// The namespace argument of `sojourn namespace logout`. It is required, so that omitting it cannot
+/// accidentally revoke all sessions in the default namespace.
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 pub(crate) struct EndedNamespaceArgs {
     /// Namespace whose sessions are revoked.
     #[arg(value_name = "NAMESPACE", id = NAMESPACE_ARGUMENT)]
     argument: Option<String>,
-    /// Namespace whose sessions are revoked, as an alternative to the argument.
+    /// Namespace whose sessions are revoked, as an alternative to the positional argument.
     #[arg(long = "namespace", value_name = "NAME", id = "namespace")]
     flag: Option<String>,
 }
 
 impl EndedNamespaceArgs {
-    /// The one that was named.
+    /// Returns the namespace given as the positional argument or with `--namespace`.
     pub(crate) fn name(self) -> String {
         self.argument.or(self.flag).unwrap_or_default()
     }
 }
 
-/// What to do with a namespace.
+/// The subcommands of `sojourn namespace`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:
@@ -87,22 +88,22 @@ Examples:
 
 The exit code is 5 if a region listed in --wait has not applied the logout within --timeout.")]
     Logout {
-        /// The namespace.
+        /// The namespace whose sessions are revoked.
         #[command(flatten)]
         namespace: EndedNamespaceArgs,
-        /// How the write is kept.
+        /// The consistency level and durability of the logout.
         #[command(flatten)]
         write: WriteArgs,
         /// Wait until these regions, or all regions, have applied the logout.
         #[arg(long, value_delimiter = ',', value_name = "all|REGION,...")]
         wait: Vec<String>,
-        /// Whom to ask.
+        /// The region to send requests to, and the request timeout.
         #[command(flatten)]
         asked: AskedArgs,
     },
 }
 
-/// Arguments of `export`.
+/// The arguments of `sojourn namespace export`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -114,7 +115,7 @@ With --dir, each file is named after its namespace and the time in UTC, for exam
 shop-20261121T210305Z.sojourn. Older files are not deleted. If the named namespace has no data,
 the command fails and writes no file.")]
 pub(crate) struct ExportArgs {
-    /// The namespace.
+    /// The namespace to export.
     #[command(flatten)]
     pub(crate) namespace: NamespaceArgs,
     /// Export every namespace, each to its own file in --dir.
@@ -126,12 +127,12 @@ pub(crate) struct ExportArgs {
     /// Directory for timestamped export files; it is created if necessary.
     #[arg(long, value_name = "DIR", conflicts_with = "out")]
     pub(crate) dir: Option<PathBuf>,
-    /// The key, and whom to ask.
+    /// The encryption key file, the region to export from, and the request timeout.
     #[command(flatten)]
     pub(crate) copy: CopyArgs,
 }
 
-/// Arguments of `import`.
+/// The arguments of `sojourn namespace import`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -146,23 +147,24 @@ pub(crate) struct ImportArgs {
     /// Export file to import.
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// The key, and whom to ask.
+    /// The encryption key file, the region to import into, and the request timeout.
     #[command(flatten)]
     pub(crate) copy: CopyArgs,
 }
 
-/// What an export and an import need alike.
+/// The options that the export, import, backup and restore commands share: the encryption key file, the
+/// region and the request timeout.
 #[derive(Args, Debug)]
 pub(crate) struct CopyArgs {
     /// Encryption key file, generated by `sojourn namespace key`.
     #[arg(long, value_name = "KEY")]
     pub(crate) key_file: PathBuf,
-    /// Whom to ask.
+    /// The region to send requests to, and the request timeout.
     #[command(flatten)]
     pub(crate) asked: AskedArgs,
 }
 
-/// Whom to ask, and for how long.
+/// The options that set the region to send requests to, and the request timeout.
 #[derive(Args, Debug)]
 pub(crate) struct AskedArgs {
     /// Region to send requests to [default: the first that responds].

@@ -1,11 +1,12 @@
-//! Arguments of the commands that change which nodes belong to the cluster, and what they hold.
+//! Arguments of the commands that change the cluster's membership, or the partitions that each node stores.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use sojourn_files::quantity::parse_duration;
 
-/// How a change is made.
+/// The `--dry-run`, `--yes` and `--wait` options of the commands that drain, remove, replace or reweight
+/// nodes.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ChangeFlags {
     /// Show the plan without changing anything.
@@ -19,7 +20,7 @@ pub(crate) struct ChangeFlags {
     pub(crate) wait: Option<Duration>,
 }
 
-/// Arguments of `node drain`.
+/// The arguments of `sojourn node drain`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
@@ -38,12 +39,12 @@ pub(crate) struct DrainArgs {
     /// Undo the drain and return the node to service.
     #[arg(long)]
     pub(crate) undo: bool,
-    /// How it is made.
+    /// The `--dry-run`, `--yes` and `--wait` options.
     #[command(flatten)]
     pub(crate) flags: ChangeFlags,
 }
 
-/// Arguments of `node remove` and `region remove`.
+/// The arguments of `sojourn node remove` and `sojourn region remove`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RemoveArgs {
     /// What to remove: a node for `node remove`, or a region for `region remove`.
@@ -51,12 +52,12 @@ pub(crate) struct RemoveArgs {
     /// Proceed even if partitions lose their last reachable replica, and with it their sessions.
     #[arg(long)]
     pub(crate) accept_loss: bool,
-    /// How it is made.
+    /// The `--dry-run`, `--yes` and `--wait` options.
     #[command(flatten)]
     pub(crate) flags: ChangeFlags,
 }
 
-/// Arguments of `node replace`.
+/// The arguments of `sojourn node replace`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Example:
@@ -71,12 +72,12 @@ pub(crate) struct ReplaceArgs {
     /// Proceed even if partitions lose their last reachable replica, and with it their sessions.
     #[arg(long)]
     pub(crate) accept_loss: bool,
-    /// How it is made.
+    /// The `--dry-run`, `--yes` and `--wait` options.
     #[command(flatten)]
     pub(crate) flags: ChangeFlags,
 }
 
-/// Arguments of `node reweight`.
+/// The arguments of `sojourn node reweight`, which changes a node's share of the partitions.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Example:
@@ -90,12 +91,12 @@ pub(crate) struct ReweightArgs {
     /// New weight, from 1 to 1000.
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) weight: u32,
-    /// How it is made.
+    /// The `--dry-run`, `--yes` and `--wait` options.
     #[command(flatten)]
     pub(crate) flags: ChangeFlags,
 }
 
-/// What to do with a region.
+/// The subcommands of `sojourn region`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Example:\n  sojourn region remove us --dry-run")]
 pub(crate) enum RegionCommand {

@@ -1,10 +1,11 @@
-//! Arguments of `prepare`.
+//! Arguments of `sojourn prepare`.
 
 use std::path::PathBuf;
 
 use clap::Args;
 
-/// The machines of a cluster.
+/// The arguments of `sojourn prepare`, which generates the configuration, keys and certificates for a
+/// cluster.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:

@@ -9,7 +9,7 @@ use sojourn_toolkit::args::shared::Reach;
 
 use super::JSON_OUTPUT;
 
-/// Where and how sessions are reached.
+/// The arguments of `sojourn session`: a subcommand, and the options that all its subcommands share.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -25,10 +25,10 @@ Examples:
 Replace ID with the session ID printed by `create`, or by the latest `rotate`. Pass - as the ID
 to read it from standard input, which keeps it out of process lists.")]
 pub(crate) struct SessionArgs {
-    /// What to do.
+    /// The `sojourn session` subcommand to run.
     #[command(subcommand)]
     pub(crate) command: SessionCommand,
-    /// Where it is asked.
+    /// The region or node to send requests to, the namespace, and the request timeout.
     #[command(flatten)]
     pub(crate) reach: Reach,
     /// Causal token from an earlier response; the request sees at least that state. Has no effect on `create` and `receipt`.
@@ -36,7 +36,7 @@ pub(crate) struct SessionArgs {
     pub(crate) causal_token: Option<String>,
 }
 
-/// What to do with a session.
+/// The subcommands of `sojourn session`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SessionCommand {
     /// Create a session and print its ID, which cannot be retrieved later.
@@ -59,7 +59,7 @@ pub(crate) enum SessionCommand {
     Receipt(ReceiptArgs),
 }
 
-/// Which session.
+/// The positional argument that identifies a session by its ID.
 #[derive(Args, Debug)]
 pub(crate) struct Target {
     /// Session ID, or - to read it from standard input.
@@ -67,7 +67,7 @@ pub(crate) struct Target {
     pub(crate) id: String,
 }
 
-/// Attributes of the first content.
+/// The options that set the initial attributes of a new session.
 #[derive(Args, Debug)]
 pub(crate) struct Attributes {
     /// Set a text attribute; can be repeated.
@@ -78,7 +78,7 @@ pub(crate) struct Attributes {
     pub(crate) json: Vec<String>,
 }
 
-/// Who is logged in.
+/// The options that log a user or machine in to a session, and describe how it authenticated.
 #[derive(Args, Debug)]
 pub(crate) struct AuthArgs {
     /// Log the session in as this principal (a user or a machine).
@@ -98,7 +98,7 @@ pub(crate) struct AuthArgs {
     pub(crate) device: String,
 }
 
-/// Arguments of `create`.
+/// The arguments of `sojourn session create`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -108,10 +108,10 @@ Examples:
 
 A timeout that exceeds the namespace's policy is rejected.")]
 pub(crate) struct CreateArgs {
-    /// The first attributes.
+    /// The initial attributes of the new session.
     #[command(flatten)]
     pub(crate) attributes: Attributes,
-    /// The first principal.
+    /// The user or machine to log in to the new session, if any, and how it authenticated.
     #[command(flatten)]
     pub(crate) auth: AuthArgs,
     /// Idle timeout [default: from the policy, or the node configuration].
@@ -120,12 +120,12 @@ pub(crate) struct CreateArgs {
     /// Absolute timeout (session lifetime) [default: from the policy, or the node configuration].
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) absolute: Option<Duration>,
-    /// How the write is kept.
+    /// The consistency level and durability of the write.
     #[command(flatten)]
     pub(crate) write: WriteArgs,
 }
 
-/// Arguments of `get`.
+/// The arguments of `sojourn session get`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -137,7 +137,7 @@ Examples:
 A read extends the session's idle timeout only with --touch. The revocation lag is how far the
 responding node may be behind on another region's logouts.")]
 pub(crate) struct GetArgs {
-    /// Which.
+    /// The ID of the session to read.
     #[command(flatten)]
     pub(crate) target: Target,
     /// Also extend the idle timeout.
@@ -157,7 +157,8 @@ pub(crate) struct GetArgs {
     pub(crate) revocations_age: bool,
 }
 
-/// Here `--json` has always told of the values, so the general one has another name.
+/// Builds the `--json-output` flag, which replaces the global `--json` flag in `sojourn session set`. In that
+/// command, `--json` means that the attribute values are JSON.
 fn json_output() -> Arg {
     Arg::new(JSON_OUTPUT)
         .long("json-output")
@@ -165,7 +166,7 @@ fn json_output() -> Arg {
         .help("The same as --output json; in this command, --json sets the value format")
 }
 
-/// Arguments of `set`.
+/// The arguments of `sojourn session set`.
 #[derive(Args, Debug)]
 #[command(arg = json_output(), after_help = "\
 Examples:
@@ -176,16 +177,16 @@ Examples:
 --if-here and --if-absent-here are checked only on the replica that handles the request.
 Concurrent requests to different replicas can both succeed, so do not use them as a lock.")]
 pub(crate) struct SetArgs {
-    /// Which.
+    /// The ID of the session whose attributes are set.
     #[command(flatten)]
     pub(crate) target: Target,
     /// Attributes to set; values are text unless you pass --json or --base64.
     #[arg(required = true, value_name = "NAME=VALUE")]
     pub(crate) attributes: Vec<String>,
-    /// Write only if the attribute has this value on the handling replica; can be repeated.
+    /// Write only if the attribute has this value on the replica that handles the request; can be repeated.
     #[arg(long, value_name = "NAME=VALUE")]
     pub(crate) if_here: Vec<String>,
-    /// Write only if the attribute is absent on the handling replica; can be repeated.
+    /// Write only if the attribute is absent on the replica that handles the request; can be repeated.
     #[arg(long, value_name = "NAME")]
     pub(crate) if_absent_here: Vec<String>,
     /// Treat the values as JSON documents (for JSON output, use --json-output).
@@ -194,36 +195,36 @@ pub(crate) struct SetArgs {
     /// Treat the values as base64-encoded bytes.
     #[arg(long)]
     pub(crate) base64: bool,
-    /// How the write is kept.
+    /// The consistency level and durability of the write.
     #[command(flatten)]
     pub(crate) write: WriteArgs,
 }
 
-/// Arguments of `unset`.
+/// The arguments of `sojourn session unset`, which removes attributes.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
   sojourn session unset ID theme cart")]
 pub(crate) struct UnsetArgs {
-    /// Which.
+    /// The ID of the session whose attributes are removed.
     #[command(flatten)]
     pub(crate) target: Target,
     /// Names of the attributes to remove.
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
-    /// How the write is kept.
+    /// The consistency level and durability of the write.
     #[command(flatten)]
     pub(crate) write: WriteArgs,
 }
 
-/// Arguments of `add`.
+/// The arguments of `sojourn session add`, which changes a session's counters and sets.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   sojourn session add ID views=1 stock=-2
   sojourn session add ID --member tags=vip --remove-member tags=new")]
 pub(crate) struct AddArgs {
-    /// Which.
+    /// The ID of the session whose counters and sets are changed.
     #[command(flatten)]
     pub(crate) target: Target,
     /// Counters and the amounts to add; a negative amount subtracts.
@@ -235,12 +236,12 @@ pub(crate) struct AddArgs {
     /// Remove a member from a set; can be repeated.
     #[arg(long = "remove-member", value_name = "SET=MEMBER")]
     pub(crate) remove_members: Vec<String>,
-    /// How the write is kept.
+    /// The consistency level and durability of the write.
     #[command(flatten)]
     pub(crate) write: WriteArgs,
 }
 
-/// Arguments of `touch`.
+/// The arguments of `sojourn session touch`, which restarts a session's idle timeout.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -250,18 +251,18 @@ Examples:
 
 A touch never extends a session beyond its absolute timeout.")]
 pub(crate) struct TouchArgs {
-    /// Which.
+    /// The ID of the session whose idle timeout is restarted.
     #[command(flatten)]
     pub(crate) target: Target,
     /// New idle timeout, clamped to the range that the policy allows [default: unchanged].
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) idle: Option<Duration>,
-    /// How the write is kept.
+    /// The consistency level and durability of the write.
     #[command(flatten)]
     pub(crate) write: WriteArgs,
 }
 
-/// Arguments of `rotate`.
+/// The arguments of `sojourn session rotate`, which gives a session a new ID.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -272,21 +273,22 @@ Examples:
 A rotation also extends the idle timeout. `sojourn watch` and `sojourn explain` report attempts
 to use an old ID after its grace period.")]
 pub(crate) struct RotateArgs {
-    /// Which.
+    /// The session's current ID, which the rotation replaces.
     #[command(flatten)]
     pub(crate) target: Target,
     /// Grace period in which the old ID stays valid, up to 10m [default: 30s, or 0s with --principal].
     #[arg(long, value_parser = parse_duration, value_name = "DURATION", conflicts_with = "principal")]
     pub(crate) grace: Option<Duration>,
-    /// A login or step-up to make with it.
+    /// An optional login to apply together with the new session ID, such as after a password check or a
+    /// second factor.
     #[command(flatten)]
     pub(crate) auth: AuthArgs,
-    /// How the write is kept.
+    /// The consistency level and durability of the write.
     #[command(flatten)]
     pub(crate) write: WriteArgs,
 }
 
-/// Arguments of `revoke`.
+/// The arguments of `sojourn session revoke`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -297,13 +299,13 @@ Examples:
 The exit code is 5 if a region listed in --wait has not applied the revocation within --timeout.
 To check again later, pass the printed receipt token to `sojourn session receipt`.")]
 pub(crate) struct RevokeArgs {
-    /// Which.
+    /// The ID of the session to revoke.
     #[command(flatten)]
     pub(crate) target: Target,
     /// Reason to record with the revocation.
     #[arg(long, default_value = "logout")]
     pub(crate) reason: String,
-    /// How the write is kept.
+    /// The consistency level and durability of the revocation.
     #[command(flatten)]
     pub(crate) write: WriteArgs,
     /// Wait until these regions, or all regions, have applied the revocation.
@@ -311,14 +313,14 @@ pub(crate) struct RevokeArgs {
     pub(crate) wait: Vec<String>,
 }
 
-/// Arguments of `receipt`.
+/// The arguments of `sojourn session receipt`, which shows the regions that have applied a revocation.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   sojourn session receipt ID --token BASE64
   sojourn session receipt ID --token BASE64 --wait ap --timeout 30s")]
 pub(crate) struct ReceiptArgs {
-    /// Which.
+    /// The ID of the revoked session.
     #[command(flatten)]
     pub(crate) target: Target,
     /// Receipt token printed by `revoke`.

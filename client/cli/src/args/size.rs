@@ -1,9 +1,9 @@
-//! Arguments of `size`.
+//! Arguments of `sojourn size`.
 
 use clap::Args;
 use sojourn_files::quantity::{parse_bytes, parse_count};
 
-/// A load, and machines to carry it.
+/// The arguments of `sojourn size`: the expected workload, and the hardware of each node.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:

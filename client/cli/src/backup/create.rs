@@ -17,8 +17,8 @@ use crate::args::BackupArgs;
 use crate::export::{ExportKey, VerifiedExportFile, export_namespace, read_export_key};
 use crate::time_format::{format_datetime, format_file_timestamp};
 
-/// The backup prints a warning if the nodes are further behind on a region's logouts than this many
-/// milliseconds, because those logouts may be missing from it.
+/// The longest that a region's logouts may lag in replication, in milliseconds, before `sojourn backup` warns
+/// that the backup may be missing some of them.
 const REVOCATION_LAG_WARNING_THRESHOLD_MS: u64 = 10_000;
 
 pub(crate) async fn create_backup(
@@ -62,8 +62,8 @@ pub(crate) async fn create_backup(
     Ok(())
 }
 
-/// Returns a Unix time in milliseconds for each region. All of the region's logouts before that time have
-/// reached every active node that responds. The value is `None` if the nodes cannot report it.
+/// Returns, for each region, the Unix time in milliseconds up to which that region's logouts have replicated
+/// to all active nodes that respond. The time is `None` if the nodes cannot report it.
 async fn fetch_logout_watermarks(
     client: &Client,
     members: &[Member],

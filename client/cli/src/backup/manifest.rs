@@ -22,8 +22,8 @@ pub(super) struct Manifest {
     pub(super) began_at_ms: u64,
     /// When the backup finished, in milliseconds since the Unix epoch.
     pub(super) finished_at_ms: u64,
-    /// A Unix time in milliseconds for each region. The backup contains all logouts that the region accepted
-    /// before that time. The value is `None` if the nodes could not report it.
+    /// For each region, the Unix time in milliseconds up to which the backup contains all of that region's
+    /// logouts. The time is `None` if the nodes could not report it.
     pub(super) logouts_until_ms: BTreeMap<String, Option<u64>>,
     pub(super) files: Vec<ManifestEntry>,
 }

@@ -51,7 +51,7 @@ pub(crate) async fn restore_backups(
     }
 }
 
-/// Prints a table of the backups to restore, and warns that they lack any logout made after the newest one.
+/// Prints a table of the backups to restore, and warns that logouts after the newest backup are not included.
 /// Returns the list of backups as JSON. `restore_sources` must be sorted newest first.
 fn print_restore_sources(restore_sources: &[RestoreSource], output: &Output) -> serde_json::Value {
     let now_ms = host::now_unix_ms();

@@ -16,7 +16,8 @@ use crate::args::ArchiveArgs;
 /// How often the position in the change feed is saved while no events arrive.
 const CURSOR_SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Appends revoked and expired sessions to the archive, until Ctrl-C or until `--count` sessions are written.
+/// Runs `sojourn archive`, which appends revoked and expired sessions to JSON Lines files. Stops on Ctrl-C,
+/// or after `--count` sessions.
 pub(crate) async fn run(
     target: &ClusterLocation,
     args: ArchiveArgs,

@@ -12,7 +12,8 @@ use super::{feed, session};
 use crate::args::ExplainArgs;
 use crate::time_format::{format_datetime, format_rfc3339};
 
-/// Prints a session's writes, the outcome of each write, and the state of each replica.
+/// Prints a session's known writes, whether each write won or lost conflict resolution, and the state of each
+/// replica.
 pub(crate) async fn run(
     target: &ClusterLocation,
     args: ExplainArgs,

@@ -31,7 +31,7 @@ enum RedisValue {
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
 }
 
-/// The number of keys with each outcome in one scan of the source Redis server.
+/// The number of keys that were copied, unchanged, deleted or skipped in one scan of the source Redis server.
 #[derive(Clone, Copy, Debug, Default)]
 struct ImportPassStats {
     copied_key_count: u64,
@@ -116,7 +116,8 @@ struct RedisImporter {
     keys_from_previous_pass: HashMap<Vec<u8>, KeySnapshot>,
 }
 
-/// The value hash and expiry of a source key when it was last read.
+/// The state of a key on the source Redis server when it was last read: a hash of its value, and its expiry
+/// time.
 #[derive(Clone, Copy)]
 struct KeySnapshot {
     value_hash: blake3::Hash,
@@ -125,8 +126,8 @@ struct KeySnapshot {
 }
 
 impl KeySnapshot {
-    /// Returns whether the key expires in this snapshot no earlier than it does in `other`. A difference of
-    /// up to `EXPIRY_TOLERANCE` is ignored.
+    /// Returns whether this snapshot's expiry time is at or after that of `other`, allowing for an error of
+    /// `EXPIRY_TOLERANCE`. A key without a TTL counts as expiring last.
     fn expires_no_earlier_than(&self, other: &Self) -> bool {
         match (self.expires_at, other.expires_at) {
             (Some(expiry), Some(other)) => expiry + EXPIRY_TOLERANCE >= other,

@@ -49,8 +49,8 @@ fn reported_disk_key(view: &NodeStatusView) -> Option<DiskKey> {
     view.status.as_ref().ok().map(GetStatusResponse::disk_key)
 }
 
-/// Returns a warning for each ID key (a secret that hashes session IDs) that some nodes use for new sessions
-/// but other nodes lack. A node without the key cannot find those sessions.
+/// Returns a warning for each session ID hashing key that is missing on some nodes, although other nodes use
+/// it for new sessions. A node without the key cannot find those sessions.
 fn missing_id_key_warnings(statuses: &[(&str, &GetStatusResponse)]) -> Vec<String> {
     // A node lists the key that it uses for new sessions first.
     let current = statuses.iter().filter_map(|(_, status)| status.id_key_fingerprints.first());

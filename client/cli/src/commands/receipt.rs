@@ -8,7 +8,7 @@ use sojourn_client::Receipt;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
-/// The `--wait` value that selects every region.
+/// The value of the `--wait` option that makes a command wait until every region has applied a revocation.
 const ALL_REGIONS_KEYWORD: &str = "all";
 
 /// The regions that must apply a revocation before the command returns.
@@ -58,8 +58,8 @@ pub(super) fn ensure_applied_in_regions(
     )))
 }
 
-/// Prints which regions have applied a revocation. If none has yet, which is normal right after the write,
-/// prints "replicating to" and the pending regions.
+/// Prints which regions have applied a revocation, and the token for checking again later. If no region has
+/// applied it yet, prints the regions that it is still replicating to.
 pub(super) fn print(receipt: &Receipt, output: &Output) {
     let pending: Vec<&str> = receipt.pending().collect();
     output.print_line(match receipt.applied().next() {

@@ -20,7 +20,7 @@ use crate::args::{
 };
 use crate::time_format::{format_duration_ms, format_relative_time};
 
-/// Runs a `sojourn session` subcommand, using the client, namespace and `--causal-token` option that all
+/// Runs a `sojourn session` subcommand. It stores the client, namespace and `--causal-token` value that all
 /// subcommands share.
 struct SessionCommandRunner<'a> {
     client: Client,

@@ -89,10 +89,10 @@ pub(super) fn attribute_value_to_json(value: &Value) -> Json {
 /// parsers reject more than 128 levels, and the enclosing output uses a few of those.
 const JSON_NESTING_DEPTH_MAX: usize = 100;
 
-/// Converts a JSON attribute value to an object for the output.
+/// Wraps an attribute's JSON `document` in the object that the CLI prints.
 ///
-/// The `json` field contains the parsed document, or null if the document is invalid or too deeply nested. If
-/// that field does not reproduce the original text exactly, `json_text` contains the original.
+/// The object's `json` field contains the parsed document, or null if the document is invalid or too deeply
+/// nested. If parsing does not preserve the text exactly, a `json_text` field contains the original text.
 fn json_attribute_to_output(document: &str) -> Json {
     let parsed =
         serde_json::from_str(document).ok().filter(|parsed| nesting_depth(parsed) <= JSON_NESTING_DEPTH_MAX);

@@ -59,7 +59,8 @@ fn describe_raft_leader(views: &[NodeStatusView], findings: &[Finding]) -> Strin
     format!("Raft leader: {}", leaders.join(" or "))
 }
 
-/// Returns a line for each distinct rebalancing state that the nodes report.
+/// Returns a line that describes the rebalancing in progress and the replicas that it is waiting for. Returns
+/// several lines if the nodes disagree, and none if no node is rebalancing.
 fn describe_rebalancing(views: &[NodeStatusView]) -> BTreeSet<String> {
     let statuses = views.iter().filter_map(|view| view.status.as_ref().ok());
     let changing = statuses.filter(|status| status.next_layout_version > 0);

@@ -53,8 +53,8 @@ pub(crate) async fn run(data_dir: &Path, args: UpArgs, output: &Output) -> Resul
     outcome
 }
 
-/// Returns `first_port` if enough consecutive ports are free from there to give one to each node. Returns
-/// `None` if they are not, or if the first node's gRPC port is not `BASE_PORT_DEFAULT`.
+/// Returns `first_port` if the range of ports that starts there, with one port per node, is free. Returns
+/// `None` if a port is in use, or if the cluster does not use the default gRPC base port.
 fn default_port_if_free(spec: &LocalClusterSpec, first_port: u16) -> Option<u16> {
     let nodes = &spec.cluster_state.nodes;
     let uses_default_base_port = nodes.first()?.address == format!("127.0.0.1:{BASE_PORT_DEFAULT}");
@@ -74,8 +74,8 @@ fn already_running_message(data_dir: &Path, nodes: &[NodeProcessReport]) -> Stri
     )
 }
 
-/// Serves the control socket, waits until all nodes are ready, and then keeps refreshing the node table.
-/// Returns only on an error.
+/// Monitors a local cluster until an error occurs. Accepts commands such as `sojourn node kill` on the
+/// control socket, waits until all nodes are ready, and then keeps refreshing the node table.
 async fn monitor_cluster(cluster: &Arc<LocalCluster>, output: &Output) -> Result<(), CliError> {
     control::spawn_control_server(cluster.clone())?;
     let mut ready = 0;

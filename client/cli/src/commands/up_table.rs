@@ -10,8 +10,8 @@ use sojourn_toolkit::wan::LinkMode;
 /// A continuously updated table of the local cluster's nodes.
 pub(super) struct LiveNodeTable<'a> {
     output: &'a Output,
-    /// The redrawable terminal area, with one progress bar that displays each table row. `None` if the output
-    /// is not interactive.
+    /// The terminal area in which the table is redrawn, and its lines. Each line is a progress bar that shows
+    /// only the text of one row. `None` if the output is not interactive.
     terminal_rows: Option<(MultiProgress, Vec<ProgressBar>)>,
     last_printed_node_and_link_states: Vec<String>,
 }

@@ -14,13 +14,13 @@ pub(crate) struct DemoApp {
     client: Client,
 }
 
-/// The demo's three applications, by region.
+/// The demo's three example applications, one in each region.
 pub(crate) struct RegionalApps {
-    /// The application in Europe.
+    /// The example application that is connected to the European region.
     pub(crate) eu: DemoApp,
-    /// The application in the United States.
+    /// The example application that is connected to the United States region.
     pub(crate) us: DemoApp,
-    /// The application in Asia-Pacific.
+    /// The example application that is connected to the Asia-Pacific region.
     pub(crate) ap: DemoApp,
 }
 

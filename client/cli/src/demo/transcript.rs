@@ -12,7 +12,7 @@ use tokio::time::Instant;
 pub(crate) struct CheckResult {
     /// The title of the demo step that ran the check.
     pub(crate) scene: String,
-    /// A description of the expected behavior.
+    /// The name of the check, which describes the behavior that it expects.
     pub(crate) name: String,
     /// Whether the actual value equaled the expected value.
     pub(crate) passed: bool,

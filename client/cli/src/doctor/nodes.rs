@@ -96,8 +96,8 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
     findings
 }
 
-/// Maps each string that `extract_texts` finds in a node's status, such as a warning, to the names of the
-/// nodes that report it.
+/// Groups the node names by the text that each node reports, such as a warning. `extract_texts` selects those
+/// texts from a node's status.
 fn group_nodes_by_status_text(
     views: &[NodeStatusView],
     extract_texts: impl Fn(&GetStatusResponse) -> Vec<String>,
@@ -111,8 +111,9 @@ fn group_nodes_by_status_text(
     groups
 }
 
-/// Reports one problem for all affected nodes, or returns `None` if no node is affected. For an affected
-/// node, `describe_value` returns the offending value as text, such as its clock offset.
+/// Builds one finding that lists all nodes with the given `problem`, or returns `None` if no node has it.
+/// `describe_value` returns `None` for a healthy node, and otherwise the measured value as text, such as the
+/// clock offset.
 fn finding_for_affected_nodes(
     views: &[NodeStatusView],
     cause: ProblemKind,

@@ -23,8 +23,8 @@ pub(super) struct ChunkCipher {
     next_chunk_index: u32,
 }
 
-/// Derives the key check value that is stored in the file header. It lets a reader distinguish a wrong key
-/// from a corrupt file, and does not reveal the key.
+/// Derives a fingerprint of `key` for the export file's header. The fingerprint lets a reader distinguish a
+/// wrong key from a corrupt file, and does not reveal the key.
 pub(super) fn key_check_value(key: &ExportKey, salt: &[u8]) -> [u8; 16] {
     let mut half = [0; 16];
     half.copy_from_slice(&derive_subkey(key, KEY_CHECK_DERIVATION_CONTEXT, salt)[..16]);

@@ -134,7 +134,8 @@ fn encode_length_prefix(bytes: usize, limit_bytes: usize) -> Result<[u8; 4], Exp
         .ok_or(ExportFileError::SizeLimitExceeded { limit_bytes, actual_bytes: bytes })
 }
 
-/// Reads a 4-byte length prefix and checks it against `limit`. Returns `None` at the end of the file.
+/// Reads a 4-byte length prefix, and fails if the length exceeds `limit_bytes`. Returns `None` at the end of
+/// the file.
 fn read_length_prefix(input: &mut impl Read, limit_bytes: usize) -> Result<Option<usize>, ExportFileError> {
     let mut bytes = Vec::with_capacity(4);
     input.by_ref().take(4).read_to_end(&mut bytes)?;

@@ -21,8 +21,8 @@ use super::write::RecordCounts;
 pub(crate) const LOGOUTS_AFTER_EXPORT_WARNING: &str = "sessions that were logged out after that time become valid again, unless this cluster still has a \
      record of the logout";
 
-/// The key prefix of records in the global partition. Every node stores that partition, which contains the
-/// namespace policies and each user's logins and logouts.
+/// The key prefix of the records that are replicated to every node (the global partition). Those records
+/// contain the namespace policies, and each user's logins and logouts.
 const GLOBAL_PARTITION_KEY_PREFIX: [u8; 2] = [0xff; 2];
 
 /// An export file that has been read and authenticated in full. Verifying files before the import ensures

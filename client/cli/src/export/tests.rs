@@ -85,7 +85,7 @@ fn detects_removed_swapped_repeated_or_inserted_chunks() {
     assert!(matches!(decode_parts(&[head, part(0), part(1), part(2), last]), Ok(3)));
     assert!(
         matches!(decode_parts(&[head, part(0), part(2), last]), Err(ExportFileError::Corrupt)),
-        "left out"
+        "a missing chunk must be detected"
     );
     assert!(
         matches!(decode_parts(&[head, part(1), part(0), part(2), last]), Err(ExportFileError::Corrupt)),
@@ -97,7 +97,7 @@ fn detects_removed_swapped_repeated_or_inserted_chunks() {
     );
     assert!(
         matches!(decode_parts(&[head, part(0), part(1), part(2)]), Err(ExportFileError::Truncated)),
-        "the end is missing"
+        "a missing final part must be detected"
     );
     assert!(
         matches!(decode_parts(&[head, part(0), part(1), part(2), last, last]), Err(ExportFileError::Corrupt)),
@@ -108,7 +108,7 @@ fn detects_removed_swapped_repeated_or_inserted_chunks() {
     let foreign = &other[ends[0]..ends[1]];
     assert!(
         matches!(decode_parts(&[head, foreign, part(1), part(2), last]), Err(ExportFileError::Corrupt)),
-        "of another file"
+        "a chunk from another file must be detected"
     );
 }
 
@@ -117,7 +117,7 @@ fn distinguishes_wrong_key_version_and_file_type() {
     let mut file = encode_export(&[chunk_with_record(b"one")]);
     assert!(matches!(decode_export(&file, &ExportKey([8; 32])), Err(ExportFileError::WrongKey)));
     assert!(matches!(decode_export(b"PK\x03\x04 something else", &KEY), Err(ExportFileError::NotAnExport)));
-    assert!(!file.windows(3).any(|bytes| bytes == b"one"), "what is in it cannot be read");
+    assert!(!file.windows(3).any(|bytes| bytes == b"one"), "the file must not contain plaintext");
     file[15] = 2;
     assert!(matches!(
         decode_export(&file, &KEY),
@@ -137,7 +137,10 @@ fn key_file_is_owner_only_and_never_overwritten() {
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     let key = ExportKey::read(&path).unwrap();
     assert_ne!(key.0, [0; 32]);
-    assert!(matches!(ExportKey::generate_file(&path), Err(ExportFileError::Io(_))), "it is not overwritten");
+    assert!(
+        matches!(ExportKey::generate_file(&path), Err(ExportFileError::Io(_))),
+        "an existing key file must not be overwritten"
+    );
     for text in ["", "secret-but-short", &"0g".repeat(32), &"+f".repeat(32)] {
         std::fs::write(&path, text).unwrap();
         assert!(matches!(ExportKey::read(&path), Err(ExportFileError::MalformedKey)));

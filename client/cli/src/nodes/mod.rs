@@ -32,10 +32,11 @@ struct MembershipCommand<'a> {
     client: &'a Client,
     output: &'a Output,
     flags: &'a ChangeFlags,
-    /// The command line to suggest for resuming after an interruption.
+    /// The `sojourn` command to suggest if the user stops waiting. Running it continues to show the progress
+    /// of the membership change.
     resume_command_line: String,
-    /// The membership epoch (the version number of the member list) after this command's latest change. A
-    /// partition layout with a lower epoch does not reflect that change yet.
+    /// The version number of the member list after this command's most recent change. Until the cluster's
+    /// partition assignment reports at least this version, the assignment does not include that change.
     membership_epoch_after_change: AtomicU64,
 }
 

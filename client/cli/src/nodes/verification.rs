@@ -29,9 +29,12 @@ pub(super) struct ReplicaVerification {
 }
 
 impl ReplicaVerification {
-    /// Compares the replicas' digests (content hashes) repeatedly, until every partition has matched at least
-    /// once or `VERIFICATION_TIMEOUT` passes. Also checks that no partition is under-replicated, and that the
-    /// `drained` nodes have handed over all their data.
+    /// Verifies the replicas after a membership change, retrying until all checks pass or
+    /// `VERIFICATION_TIMEOUT` expires:
+    ///
+    /// - Each partition's replicas have had the same digest (content hash) in at least one attempt.
+    /// - No partition is under-replicated.
+    /// - Other nodes have all data from the `drained` nodes.
     pub(super) async fn verify_replicas(
         command: &MembershipCommand<'_>,
         drained: &[Member],
@@ -126,7 +129,7 @@ fn find_under_replication(layout: &Layout) -> Vec<String> {
 }
 
 /// Returns the numbers of the partitions whose replicas all reported the same digest (content hash). The
-/// global partition, which every node stores, has the number after the last session partition.
+/// partition that every node stores is included in the comparison, under the number `layout.partition_count`.
 fn partitions_with_equal_digests(
     layout: &Layout,
     statuses: &BTreeMap<u32, GetStatusResponse>,
@@ -151,8 +154,8 @@ fn partitions_with_equal_digests(
         .collect()
 }
 
-/// Describes why it cannot be confirmed that other replicas have all data from a drained node. Returns `None`
-/// if they have confirmed it.
+/// Returns the reason why a drained node's data is not yet known to be on the other replicas. Returns `None`
+/// if those replicas have confirmed that they have all of it.
 fn describe_unconfirmed_handover(node: &Member, status: Option<&GetStatusResponse>) -> Option<String> {
     let Some(status) = status else { return Some(format!("{} is no longer reachable", node.name)) };
     match status.handover {
@@ -215,7 +218,7 @@ mod tests {
         assert_eq!(
             partitions_with_equal_digests(&two_region_layout(), &statuses),
             BTreeSet::from([0, 1]),
-            "the global one is on all nodes"
+            "the global partition needs a digest from every node"
         );
         statuses.remove(&1);
         assert_eq!(partitions_with_equal_digests(&two_region_layout(), &statuses), BTreeSet::from([1]));
@@ -228,7 +231,11 @@ mod tests {
         lacking.partitions[1].replica_ids = vec![3];
         assert_eq!(find_under_replication(&lacking), ["1 partitions have fewer than 1 replicas in eu"]);
         let drained = Layout { replicas_per_region: 3, ..two_region_layout() };
-        assert_eq!(find_under_replication(&drained).len(), 1, "eu has two nodes");
+        assert_eq!(
+            find_under_replication(&drained).len(),
+            1,
+            "two nodes in `eu` must be too few for three replicas"
+        );
     }
 
     #[test]

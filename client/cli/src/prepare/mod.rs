@@ -18,9 +18,8 @@ use super::args::PrepareArgs;
 /// The port that a node listens on if its address does not include one.
 const NODE_PORT_DEFAULT: u16 = 7001;
 
-/// The maximum number of seeds (the addresses that a starting node contacts to join) in a generated
-/// configuration. The list is kept short because the node that creates the cluster first waits for more than
-/// half of the other seeds to respond.
+/// The maximum number of seed addresses in a generated configuration. The list is short because the node that
+/// bootstraps a new cluster must first get a response from a majority of the other seeds.
 const SEED_ADDRESSES_MAX: usize = 5;
 
 /// The ID and nodes of a cluster that `sojourn prepare` generates, as stored in `cluster.toml`.
@@ -61,7 +60,7 @@ impl NodeSpec {
 
 impl ClusterSpec {
     /// Returns up to `SEED_ADDRESSES_MAX` addresses that a starting node can contact to join the cluster. The
-    /// first node of each region comes first. A joining node needs to reach only one address.
+    /// list starts with one node from each region. A joining node needs to reach only one address.
     fn seed_addresses(&self) -> Vec<&str> {
         let is_first =
             |index: usize| self.nodes[..index].iter().all(|node| node.region != self.nodes[index].region);

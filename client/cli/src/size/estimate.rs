@@ -7,14 +7,14 @@ pub(super) const REPLICAS_PER_REGION: u64 = 3;
 /// The CPU time that a node spends on one read, in microseconds.
 const CPU_US_PER_READ: f64 = 10.5;
 
-/// The CPU time of one write on the node that accepts it, in microseconds.
+/// The CPU time that a node spends on one write that it receives from a client, in microseconds.
 const CPU_US_PER_ACCEPTED_WRITE: f64 = 13.1;
 
 /// The CPU time that a replica spends applying one write that another node accepted, in microseconds.
 const CPU_US_PER_REPLICATED_WRITE: f64 = 17.2;
 
-/// The cache memory used by a logged-in session and the record of its user, excluding attribute names and
-/// values.
+/// The cache memory that one logged-in session uses in addition to its attribute names and values, in bytes.
+/// It includes the per-user record that lists the login.
 const SESSION_MEMORY_OVERHEAD_BYTES: u64 = 394;
 
 /// The disk space used by a session, excluding attribute names and values.
@@ -27,8 +27,8 @@ const WAN_OVERHEAD_BYTES_PER_WRITE: u64 = 106;
 /// The highest acceptable CPU utilization of a node while another node in its region is down.
 const CPU_UTILIZATION_MAX: f64 = 0.6;
 
-/// The memory that a node needs for purposes other than sessions. Half of the remaining memory is available
-/// for the cache.
+/// The memory that a node needs for everything except cached sessions, in bytes. The estimate gives half of
+/// the machine's remaining memory to the session cache.
 const NON_SESSION_MEMORY_BYTES: u64 = 256 << 20;
 
 /// The number of copies of the data that must fit on disk. Compaction writes a new copy before it frees the

@@ -196,7 +196,7 @@ pub(super) mod tests {
             node_views: vec![busy_node_view("eu-1", up)],
         };
         history.add_sample(sample(0, 100));
-        assert_eq!(history.node_load("eu-1"), None, "one sample tells no rate");
+        assert_eq!(history.node_load("eu-1"), None, "a single sample must not yield a rate");
         (1..20).for_each(|second| history.add_sample(sample(second, 100 + second)));
         let load = history.node_load("eu-1").unwrap();
         assert_eq!(
@@ -211,7 +211,7 @@ pub(super) mod tests {
         assert_eq!(load.read_histogram.p99_latency(), Some(Duration::from_millis(1)));
         assert_eq!(load.write_histogram.p99_latency(), None);
         history.add_sample(sample(20, 1));
-        assert_eq!(history.node_load("eu-1"), None, "what it counted before it restarted does not count");
+        assert_eq!(history.node_load("eu-1"), None, "samples from before a restart must be discarded");
         history.add_sample(sample(21, 2));
         assert_eq!(history.node_load("eu-1").unwrap().read_histogram.requests_per_s, 10.0);
         let mut both = load.clone();

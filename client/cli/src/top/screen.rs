@@ -206,7 +206,7 @@ mod tests {
             assert!(wide.contains(part), "no {part:?} in\n{wide}");
         }
         assert!(render(120, 12, start + Duration::from_secs(60)).contains("no response for 58 s"));
-        assert!(render(30, 5, start).contains("1 of 2"), "a small terminal shows what fits");
+        assert!(render(30, 5, start).contains("1 of 2"), "a small terminal must show as much as fits");
     }
 
     #[test]

@@ -31,9 +31,17 @@ async fn token_is_valid_in_other_regions_until_logout() {
     let claims = verifier.verify(&token).unwrap();
     assert_eq!((claims.sub.as_str(), claims.acr.as_str()), ("ada", "2"));
     let invoices_verifier = us.token_verifier("shop", "invoices").await.unwrap();
-    assert_eq!(invoices_verifier.verify(&token), Err(TokenRefused::Invalid), "it is for another service");
+    assert_eq!(
+        invoices_verifier.verify(&token),
+        Err(TokenRefused::Invalid),
+        "a token for another audience must be rejected"
+    );
     let bank = us.token_verifier("bank", "orders").await.unwrap();
-    assert_eq!(bank.verify(&token), Err(TokenRefused::Invalid), "it is of another namespace");
+    assert_eq!(
+        bank.verify(&token),
+        Err(TokenRefused::Invalid),
+        "a token from another namespace must be rejected"
+    );
     assert_eq!(verifier.verify(&format!("{}x", &token[..token.len() - 1])), Err(TokenRefused::Invalid));
 
     let introspect = async |token: &str| {
@@ -41,9 +49,12 @@ async fn token_is_valid_in_other_regions_until_logout() {
         let mut node = TokenServiceClient::new(cluster.channel("us").await);
         node.introspect(request).await.unwrap().into_inner().active
     };
-    eventually("us has the session", || async { introspect(&token).await }).await;
+    eventually("the session replicates to `us`", || async { introspect(&token).await }).await;
     eu.revoke("shop", &session.id, "logout").await.unwrap();
-    eventually("the logout is known", || async { verifier.verify(&token) == Err(TokenRefused::Ended) }).await;
+    eventually("the verifier sees the logout", || async {
+        verifier.verify(&token) == Err(TokenRefused::Ended)
+    })
+    .await;
     assert!(!introspect(&token).await);
 
     // A global logout also invalidates tokens, but not those of a later login.
@@ -51,10 +62,13 @@ async fn token_is_valid_in_other_regions_until_logout() {
     let token = eu.access_token("shop", &session.id, "orders").await.unwrap().token;
     assert!(verifier.verify(&token).is_ok());
     eu.end_all_sessions("shop", "ada").await.unwrap();
-    eventually("the logout is known", || async { verifier.verify(&token) == Err(TokenRefused::Ended) }).await;
+    eventually("the verifier sees the logout", || async {
+        verifier.verify(&token) == Err(TokenRefused::Ended)
+    })
+    .await;
     // Token times have a resolution of one second, so a token from the same second as the logout counts as
     // older.
-    eventually("a later login is good", || async {
+    eventually("a token from a later login is valid", || async {
         let session = eu.create("shop").changes(auth()).await.unwrap();
         let token = eu.access_token("shop", &session.id, "orders").await.unwrap().token;
         verifier.verify(&token).is_ok()
@@ -73,19 +87,21 @@ async fn refresh_token_reuse_revokes_session_in_all_regions() {
     let verifier = us.token_verifier("shop", "orders").await.unwrap();
     verifier.confirm(&token.token).await.unwrap();
     assert!(verifier.verify(&token.token).is_ok() && eu.get("shop", &third).await.is_ok());
-    eventually("us knows the newest id", || async { us.get("shop", &third).await.is_ok() }).await;
+    eventually("the newest ID replicates to `us`", || async { us.get("shop", &third).await.is_ok() }).await;
 
     let stolen = us.refresh("shop", &second, "orders").await;
     assert!(matches!(stolen, Err(Error::Rotated(_))), "{stolen:?}");
     for client in [&eu, &us] {
-        eventually("the session is over", || async {
+        eventually("the session is revoked", || async {
             matches!(client.get("shop", &third).await, Err(Error::Revoked(_)))
         })
         .await;
     }
     assert!(eu.refresh("shop", &third, "orders").await.is_err());
-    eventually("its tokens are over", || async { verifier.verify(&token.token) == Err(TokenRefused::Ended) })
-        .await;
+    eventually("the session's tokens are revoked", || async {
+        verifier.verify(&token.token) == Err(TokenRefused::Ended)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -125,16 +141,24 @@ async fn dpop_bound_token_requires_proof_from_its_key() {
     assert_eq!(
         verify(&token, &sign_proof(&thief, 2)),
         Err(TokenRefused::Unproven),
-        "it is good for its own key"
+        "a proof signed with another key must be rejected"
     );
-    assert_eq!(verifier.verify(&token), Err(TokenRefused::Unproven), "nor without a proof");
+    assert_eq!(
+        verifier.verify(&token),
+        Err(TokenRefused::Unproven),
+        "a bound token without a proof must be rejected"
+    );
     let used = sign_proof(&owner, 3);
     assert_eq!(verify(&token, &used), Ok("ada".to_owned()));
-    assert_eq!(verify(&token, &used), Err(TokenRefused::Unproven), "a proof is good once");
+    assert_eq!(verify(&token, &used), Err(TokenRefused::Unproven), "a replayed proof must be rejected");
     assert_eq!(verify(&token, &sign_proof(&owner, 4)), Ok("ada".to_owned()));
     let unbound = client.access_token("shop", &session.id, "orders").await.unwrap().token;
     let proof = owner.sign_proof("dpop+jwt", with_token_hash(&unbound, claims(5, "GET", URL)));
-    assert_eq!(verify(&unbound, &proof), Err(TokenRefused::Unproven), "it is bound to no key");
+    assert_eq!(
+        verify(&unbound, &proof),
+        Err(TokenRefused::Unproven),
+        "an unbound token must fail proof verification"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -170,7 +194,7 @@ async fn verifier_started_after_logout_rejects_revoked_tokens() {
     let eve = log_in("eve").await;
     client.revoke("shop", &bob.1, "logout").await.unwrap();
     let first = revocations.next().await.unwrap().unwrap().remove(0);
-    assert!(matches!(first.kind, WatchKind::Revoked { .. }), "the logins are not told");
+    assert!(matches!(first.kind, WatchKind::Revoked { .. }), "the revocation feed must not report logins");
     client.end_all_sessions("shop", "eve").await.unwrap();
     let verifier = client.token_verifier("shop", "orders").await.unwrap();
     for ((token, _), is_live) in [(&ada, true), (&bob, false), (&eve, false)] {
@@ -179,5 +203,8 @@ async fn verifier_started_after_logout_rejects_revoked_tokens() {
         assert_eq!(verifier.verify(token).is_ok(), is_live);
     }
     client.revoke("shop", &ada.1, "logout").await.unwrap();
-    eventually("the logout is known", || async { verifier.verify(&ada.0) == Err(TokenRefused::Ended) }).await;
+    eventually("the verifier sees the logout", || async {
+        verifier.verify(&ada.0) == Err(TokenRefused::Ended)
+    })
+    .await;
 }

@@ -147,7 +147,7 @@ async fn invalid_update_returns_clear_error_and_changes_nothing() {
         let status = sessions.update(request).await.expect_err(case);
         assert_eq!(status.code(), code, "{case}: {status}");
         assert_eq!(status.get_details_error_info().expect(case).reason, reason, "{case}: {status}");
-        assert!(!status.message().contains(id), "{case}: the error shows the session id");
+        assert!(!status.message().contains(id), "{case}: the error must not contain the session ID");
     }
     let after = client.get("shop", &created.id).await.unwrap().session;
     assert_eq!(after, before);

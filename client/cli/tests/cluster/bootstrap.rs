@@ -36,7 +36,7 @@ async fn bootstrap_node_with_lost_disk_exits_without_reporting_sessions_missing(
     while bootstrap_node.try_wait().unwrap().is_none() {
         if started.elapsed() > WAIT_TIMEOUT {
             bootstrap_node.kill().unwrap();
-            panic!("it goes on: {}", combined_output(&bootstrap_node.wait_with_output().unwrap()));
+            panic!("the node did not exit: {}", combined_output(&bootstrap_node.wait_with_output().unwrap()));
         }
         let Ok(channel) = raw_grpc::connect_channel(address, &cluster.tls_dir(), "client").await else {
             continue;
@@ -48,7 +48,7 @@ async fn bootstrap_node_with_lost_disk_exits_without_reporting_sessions_missing(
         {
             bootstrap_node.kill().unwrap();
             panic!(
-                "it denies a session that is live: {}",
+                "the node reported a live session as not found: {}",
                 combined_output(&bootstrap_node.wait_with_output().unwrap())
             );
         }

@@ -19,7 +19,7 @@ async fn assert_invalidated_by_feed<F: Future<Output = bool>>(
     eventually(description, condition).await;
     assert!(
         started.elapsed() < Duration::from_millis(u64::from(CACHE_AGE_MAX_MS) / 2),
-        "the age has told it: {description}"
+        "the feed must invalidate the entry before its TTL: {description}"
     );
 }
 
@@ -38,14 +38,18 @@ async fn change_feed_invalidates_cache_after_remote_write() {
     assert_eq!(theme().await.unwrap().as_deref(), Some("dark"));
     us.update("shop", &id, Changes::new().set("theme", "light")).after(&token).await.unwrap();
     let uncached = cluster.client("eu").await;
-    eventually("the other region's write is here", || async {
+    eventually("the other region's write is replicated", || async {
         uncached.get("shop", &id).await.unwrap().session.text("theme") == Some("light")
     })
     .await;
-    assert_eq!(theme().await.unwrap().as_deref(), Some("dark"), "the cache is late");
+    assert_eq!(
+        theme().await.unwrap().as_deref(),
+        Some("dark"),
+        "the cache must still return the stale value"
+    );
 
     let follow = eu.follow_cache("shop").await.unwrap();
-    assert_eq!(theme().await.unwrap().as_deref(), Some("light"), "it begins anew");
+    assert_eq!(theme().await.unwrap().as_deref(), Some("light"), "following the feed must clear the cache");
     us.update("shop", &id, Changes::new().set("theme", "blue")).await.unwrap();
     assert_invalidated_by_feed("a change", || async { theme().await.unwrap().as_deref() == Some("blue") })
         .await;

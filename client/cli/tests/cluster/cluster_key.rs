@@ -36,5 +36,5 @@ async fn rejects_node_with_wrong_cluster_key_and_logs_cause_on_both_sides() {
     let logs = read_node_logs(&cluster);
     assert!(logs.contains("WRONG_CLUSTER_KEY") && logs.contains("cluster_key_file"), "{logs}");
     let members = cluster.client("eu").await.members().await.unwrap().members;
-    assert_eq!(members.len(), 3, "a node with another key is a member");
+    assert_eq!(members.len(), 3, "a node with a different cluster key must not join");
 }

@@ -86,7 +86,7 @@ async fn exit_codes_match_help_text() {
     signal("-CONT");
     expect(0, &["node", "kill", "us-1"]);
     expect(3, &["session", "get", id, "--node", "us-1"]);
-    assert_eq!(seen, documented_exit_codes(), "each code of the help was seen, and no other");
+    assert_eq!(seen, documented_exit_codes(), "the observed exit codes must match the documented ones");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -124,7 +124,7 @@ async fn lists_and_exports_all_namespaces() {
     let message = String::from_utf8(absent.stderr).unwrap();
     assert_eq!(absent.status.code(), Some(1), "{message}");
     assert!(message.contains("nobody") && message.contains("bank, over, planned, shop"), "{message}");
-    assert_eq!(files(), [""; 0], "no file is left");
+    assert_eq!(files(), [""; 0], "no file must be left behind");
 
     assert!(export(&["--all"]).status.success());
     let stamped = files();
@@ -148,14 +148,14 @@ async fn status_counts_live_sessions() {
     }
     let status = || -> serde_json::Value {
         let output = cluster.cli(&["status", "--digests"]);
-        assert!(output.status.success(), "one replica agrees with itself: {output:?}");
+        assert!(output.status.success(), "the digest check must pass with a single replica: {output:?}");
         serde_json::from_slice(&output.stdout).unwrap()
     };
     assert_eq!(status()["nodes"][0]["live_sessions"], 4);
     eu.revoke("default", &revoked, "logout").await.unwrap();
     eu.end_all_sessions("default", "ada").await.unwrap();
     assert_eq!(status()["nodes"][0]["live_sessions"], 1);
-    assert!(status()["nodes"][0]["sessions"].as_u64() > Some(4), "all records, as before");
+    assert!(status()["nodes"][0]["sessions"].as_u64() > Some(4), "`sessions` must still count all records");
 
     let printed = cluster.cli_human_output(&["status"]);
     assert!(printed.lines().all(|line| line.chars().count() <= 80), "{printed}");
@@ -183,7 +183,7 @@ async fn human_output_explains_result_and_suggests_next_step() {
 
     let printed = cluster.cli_human_output(&["principal", "logout", "ada", "--namespace", "shop"]);
     assert!(printed.contains("logged out everywhere") && !printed.contains("none"), "{printed}");
-    eventually("it is applied everywhere", || async {
+    eventually("the logout is applied in all regions", || async {
         let printed =
             cluster.cli_human_output(&["principal", "logout", "ada", "--namespace", "shop", "--wait", "all"]);
         printed.contains("applied in eu, us")

@@ -55,9 +55,9 @@ async fn compare_and_set_succeeds_on_both_sides_of_partition_and_last_write_wins
         assert!(matches!(again, Err(Error::NotAsExpected(_))), "{again:?}");
     }
     cluster.heal();
-    eventually("digests agree", || async { cluster.digests_agree() }).await;
+    eventually("digests match", || async { cluster.digests_agree() }).await;
     for client in [&eu, &us, &cluster.client("ap").await] {
         let seat = client.get("shop", &created.id).await.unwrap().session.text("seat").map(str::to_owned);
-        assert_eq!(seat.as_deref(), Some("aisle"), "the later one");
+        assert_eq!(seat.as_deref(), Some("aisle"), "the later write must win");
     }
 }

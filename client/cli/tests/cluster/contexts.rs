@@ -37,7 +37,11 @@ fn commands_reach_remote_cluster_only_when_it_is_selected() {
     let endpoints = cluster.addresses("us").join(",");
     let connection_flags = ["--endpoints", &endpoints, "--ca", &ca, "--cert", &cert, "--key", &key];
 
-    assert_eq!(run_cli(home, &["status"], &[]).status.code(), Some(3), "there is no cluster yet");
+    assert_eq!(
+        run_cli(home, &["status"], &[]).status.code(),
+        Some(3),
+        "status must fail before a cluster is configured"
+    );
     let status = expect_json_output(&run_cli(home, &[&["status"], &connection_flags[..]].concat(), &[]));
     assert_eq!(status["nodes"].as_array().unwrap().len(), 2, "{status}");
     assert_eq!(run_cli(home, &["status", "--endpoints", &endpoints], &[]).status.code(), Some(2));
@@ -61,13 +65,13 @@ fn commands_reach_remote_cluster_only_when_it_is_selected() {
     assert!(read.to_string().contains("ada"), "{read}");
     expect_json_output(&run_cli(home, &["node", "drain", "eu-1", "--dry-run"], &[]));
     let killed = run_cli(home, &["node", "kill", "eu-1"], &[]);
-    assert_eq!(killed.status.code(), Some(2), "the nodes are none of this machine");
+    assert_eq!(killed.status.code(), Some(2), "killing a node of a remote cluster must be rejected");
 
     expect_json_output(&run_cli(home, &["context", "use", "local"], &[]));
     assert_eq!(run_cli(home, &["status"], &[]).status.code(), Some(3));
     expect_json_output(&run_cli(home, &["status"], &[("SOJOURN_CONTEXT", "prod")]));
     let endpoints_only = run_cli(home, &["status"], &[("SOJOURN_ENDPOINTS", &endpoints)]);
-    assert_eq!(endpoints_only.status.code(), Some(3), "the variable may be an application's");
+    assert_eq!(endpoints_only.status.code(), Some(3), "SOJOURN_ENDPOINTS alone must not select a cluster");
     let variables = [
         ("SOJOURN_ENDPOINTS", &*endpoints),
         ("SOJOURN_CA", &ca),

@@ -20,9 +20,9 @@ async fn killed_node_increments_incarnation_and_catches_up() {
     }
     cluster.cli_ok(&["node", "restart", "ap-1"]);
 
-    eventually("digests agree", || async { cluster.digests_agree() }).await;
+    eventually("digests match", || async { cluster.digests_agree() }).await;
     let after = client.status(&address, false).await.unwrap().incarnation;
-    assert!(after > before, "incarnation {after} after {before}");
+    assert!(after > before, "incarnation {after} must be greater than {before}");
     assert_eq!(client.get("shop", &created.id).await.unwrap().session.counter("n"), 11);
 }
 
@@ -32,7 +32,7 @@ async fn serves_sessions_without_raft_leader() {
     let client = cluster.client("ap").await;
     let voters =
         || async { client.members().await.unwrap().members.iter().filter(|member| member.voter).count() };
-    eventually("all three vote", || async { voters().await == 3 }).await;
+    eventually("all three nodes are voters", || async { voters().await == 3 }).await;
     // The first node bootstrapped the cluster and is its Raft leader.
     let address = cluster.addresses("ap")[0].clone();
     let created = client.create("shop").await.unwrap();

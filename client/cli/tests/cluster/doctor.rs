@@ -17,7 +17,7 @@ async fn reports_network_partition_and_lost_majority_once_each() {
     for _ in 0..50 {
         eu.create("shop").await.unwrap();
     }
-    eventually("the partition is the only finding", || async {
+    eventually("the network partition is the only finding", || async {
         diagnosed_causes(&cluster) == ["network_partition"]
     })
     .await;
@@ -33,7 +33,7 @@ async fn reports_network_partition_and_lost_majority_once_each() {
     for node in ["eu-1", "eu-2", "eu-3"] {
         cluster.cli_ok(&["node", "kill", node]);
     }
-    eventually("the majority is missed", || async {
+    eventually("the lost Raft majority is diagnosed", || async {
         diagnosed_causes(&cluster) == ["region_unreachable", "no_raft_majority"]
     })
     .await;

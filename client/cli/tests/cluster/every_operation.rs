@@ -256,7 +256,7 @@ async fn collect_events_until_write(watch: &mut Watch, attribute: &str) -> Vec<W
             events.extend(watch.next().await.unwrap().unwrap());
         }
     };
-    tokio::time::timeout(WAIT_TIMEOUT, reading).await.expect("the last write is told");
+    tokio::time::timeout(WAIT_TIMEOUT, reading).await.expect("the feed must report the last write");
     events
 }
 
@@ -275,7 +275,7 @@ async fn create_invalid_sessions(client: &Client) -> Vec<(&'static str, SessionI
     client.end_all_sessions("shop", "carl").await.unwrap();
     let replaced = create_session_for(client, "dora").await;
     client.rotate("shop", &replaced).grace_ms(0).await.unwrap();
-    eventually("its time is over", || async { client.get("shop", &expired).await.is_err() }).await;
+    eventually("the session expires", || async { client.get("shop", &expired).await.is_err() }).await;
     vec![
         ("expired", expired, "SESSION_NOT_FOUND"),
         ("revoked", revoked, "SESSION_REVOKED"),
@@ -334,18 +334,22 @@ async fn every_operation_rejects_invalid_sessions_and_changes_nothing() {
                 _ => false,
             };
             if is_accepted {
-                assert!(result.is_ok(), "{operation:?} of {case}: {result:?}");
+                assert!(result.is_ok(), "{operation:?} with {case}: {result:?}");
                 continue;
             }
             let (reported, metadata) = result.expect_err(&format!("{operation:?} of {case}"));
-            assert_eq!(reported, *reason, "{operation:?} of {case}: {metadata:?}");
+            assert_eq!(reported, *reason, "{operation:?} with {case}: {metadata:?}");
             if let Some((name, value)) = detail {
-                assert_eq!(metadata.get(*name).map(String::as_str), Some(*value), "{operation:?} of {case}");
-                assert!(!metadata["allowed"].is_empty(), "{operation:?} of {case}");
+                assert_eq!(
+                    metadata.get(*name).map(String::as_str),
+                    Some(*value),
+                    "{operation:?} with {case}"
+                );
+                assert!(!metadata["allowed"].is_empty(), "{operation:?} with {case}");
             }
             assert!(
                 metadata.values().all(|detail| !detail.contains(&good.id)),
-                "{operation:?} of {case} shows the id"
+                "{operation:?} with {case} must not reveal the ID"
             );
         }
     }
@@ -382,7 +386,7 @@ async fn every_operation_accepts_session_just_created_in_another_region() {
         let session_id = create_session_for(&client, "ada").await;
         let rotated = client.rotate("shop", &session_id).grace_ms(0).await.unwrap().id;
         let by_new_id = api.execute(operation, &SessionTarget::new("shop", rotated.reveal())).await;
-        assert_eq!(by_new_id, Ok(()), "{operation:?} by a new id");
+        assert_eq!(by_new_id, Ok(()), "{operation:?} must succeed with the new ID");
     }
     // Operations on a principal can also name a session: to exempt it from a global logout, or to revoke only
     // it.
@@ -607,7 +611,7 @@ async fn remaining_operations_report_invalid_field() {
         let is_range = actual_reason == "INVALID_FIELD";
         assert_eq!(is_range, error_metadata.contains_key("allowed"), "{case}: {error_metadata:?}");
     }
-    assert!(client.get("shop", &bob_session).await.is_ok(), "nobody was logged out");
+    assert!(client.get("shop", &bob_session).await.is_ok(), "rejected requests must not log anyone out");
     assert_eq!(client.list_sessions("shop", "bob").await.unwrap().len(), 1);
     assert_eq!(client.policy("shop").await.unwrap().version, policy.version);
     tokio::time::timeout(Duration::from_secs(5), client.get("shop", &bob_session)).await.unwrap().unwrap();

@@ -90,9 +90,11 @@ async fn import_into_new_cluster_replicates_to_every_region() {
     eu.revoke("shop", &ended.id, "logout").await.unwrap();
     // Another region keeps writing while the export runs.
     us.update("shop", &sessions[0].id, Changes::new().add("visits", 1)).await.unwrap();
-    eventually("eu has all", || async { visit_count(&eu, &sessions[0]).await == Some(4) }).await;
+    eventually("all writes replicate to `eu`", || async { visit_count(&eu, &sessions[0]).await == Some(4) })
+        .await;
     for session in &sessions {
-        eventually("eu has it", || async { eu.get("shop", &session.id).await.is_ok() }).await;
+        eventually("the session replicates to `eu`", || async { eu.get("shop", &session.id).await.is_ok() })
+            .await;
     }
     let (chunks, ()) = tokio::join!(export_all(&eu), async {
         for session in &sessions {
@@ -108,25 +110,30 @@ async fn import_into_new_cluster_replicates_to_every_region() {
     assert_eq!(import_result, ImportResponse { merged: 32, ..Default::default() });
     for client in &clients {
         for (number, session) in sessions.iter().enumerate() {
-            eventually("it is in every region", || async { client.get("shop", &session.id).await.is_ok() })
-                .await;
+            eventually("the session replicates to every region", || async {
+                client.get("shop", &session.id).await.is_ok()
+            })
+            .await;
             let read = client.get("shop", &session.id).await.unwrap().session;
             assert_eq!(read.text("number"), Some(number.to_string().as_str()));
             assert_eq!(read.counter("visits"), if number == 0 { 4 } else { 3 });
             assert!(read.has_member("tags", b"a"));
             assert_eq!(read.principal(), Some("ada"));
         }
-        assert!(client.get("shop", &ended.id).await.is_err(), "what had ended is not brought");
-        eventually("the list is there", || async {
+        assert!(
+            client.get("shop", &ended.id).await.is_err(),
+            "an ended session must not be restored by the import"
+        );
+        eventually("the imported sessions are listed", || async {
             client.list_sessions("shop", "ada").await.unwrap().len() == 30
         })
         .await;
-        eventually("the policy is there", || async {
+        eventually("the imported policy is visible", || async {
             client.policy("shop").await.unwrap().attributes_max == Some(9)
         })
         .await;
     }
-    eventually("all replicas agree", || async { new.digests_agree() }).await;
+    eventually("all replicas converge", || async { new.digests_agree() }).await;
 
     // Importing again does not undo later writes or revocations.
     clients[0]
@@ -140,7 +147,7 @@ async fn import_into_new_cluster_replicates_to_every_region() {
     let read = clients[0].get("shop", &sessions[0].id).await.unwrap().session;
     assert_eq!((read.text("number"), read.counter("visits")), (Some("new"), 14));
     clients[2].end_all_sessions("shop", "ada").await.unwrap();
-    eventually("a logout everywhere ends what came from elsewhere", || async {
+    eventually("a global logout revokes the imported session", || async {
         is_revoked(&clients[0], &sessions[2]).await
     })
     .await;
@@ -158,14 +165,18 @@ async fn import_into_same_cluster_preserves_later_writes_and_logouts() {
     let live = create_session(&eu, 1).await;
     let ended = create_session(&us, 2).await;
     for session in [&live, &ended] {
-        eventually("eu has it", || async { visit_count(&eu, session).await == Some(3) }).await;
+        eventually("the session replicates to `eu`", || async { visit_count(&eu, session).await == Some(3) })
+            .await;
     }
     let chunks = export_all(&eu).await;
-    eventually("the principal is in it", || async { record_count(&export_all(&eu).await) == 3 }).await;
+    eventually("the export includes the principal record", || async {
+        record_count(&export_all(&eu).await) == 3
+    })
+    .await;
     us.update("shop", &live.id, Changes::new().add("visits", 5).set("number", "new")).await.unwrap();
     us.revoke("shop", &ended.id, "logout").await.unwrap();
-    eventually("eu knows of it", || async { is_revoked(&eu, &ended).await }).await;
-    eventually("eu knows of that", || async { visit_count(&eu, &live).await == Some(8) }).await;
+    eventually("the revocation replicates to `eu`", || async { is_revoked(&eu, &ended).await }).await;
+    eventually("the update replicates to `eu`", || async { visit_count(&eu, &live).await == Some(8) }).await;
     let import_result = import_all(&us, &chunks).await;
     assert_eq!(
         (import_result.merged, import_result.ended, import_result.conflicting, import_result.refused),
@@ -174,7 +185,7 @@ async fn import_into_same_cluster_preserves_later_writes_and_logouts() {
     );
     for client in [&eu, &us] {
         assert!(is_revoked(client, &ended).await);
-        assert_eq!(visit_count(client, &live).await, Some(8), "no addition is counted twice");
+        assert_eq!(visit_count(client, &live).await, Some(8), "no increment must be counted twice");
     }
 
     let changed = |change: &dyn Fn(&mut ExportChunk)| {
@@ -184,8 +195,12 @@ async fn import_into_same_cluster_preserves_later_writes_and_logouts() {
     };
     // The record itself is valid. Only its authentication tag shows that no node exported it.
     let forged = changed(&|chunk| chunk.records[0].tag = Bytes::from_static(&[0; 32]));
-    assert_eq!(us.import("shop", forged).await.unwrap().refused, 1, "nobody but a node can make a state");
-    assert_eq!(us.import("bank", changed(&|_| ())).await.unwrap().refused, 1, "of another namespace");
+    assert_eq!(us.import("shop", forged).await.unwrap().refused, 1, "a forged state must be rejected");
+    assert_eq!(
+        us.import("bank", changed(&|_| ())).await.unwrap().refused,
+        1,
+        "a state from another namespace must be rejected"
+    );
     let foreign = changed(&|chunk| chunk.fingerprint = Bytes::from_static(&[0; 16]));
     let rejected = us.import("shop", foreign).await.unwrap_err();
     assert_eq!(rejected.reason(), "FOREIGN_CLUSTER_KEY");
@@ -206,7 +221,7 @@ async fn cli_exports_and_imports_encrypted_file() {
     cluster.cli_ok(&["namespace", "export", "shop", "-o", &file, "--key-file", &key]);
     let content = std::fs::read(&file).unwrap();
     for secret in [session.id.reveal().as_bytes(), b"laptop", b"visits"] {
-        assert!(!content.windows(secret.len()).any(|bytes| bytes == secret), "it is sealed");
+        assert!(!content.windows(secret.len()).any(|bytes| bytes == secret), "the export must be encrypted");
     }
     let import =
         |file: &str, key: &str| cluster.cli_output(&["namespace", "import", file, "--key-file", key]);
@@ -215,7 +230,7 @@ async fn cli_exports_and_imports_encrypted_file() {
     assert_eq!((done["unchanged"].as_u64(), done["refused"].as_u64()), (Some(2), Some(0)), "{done:?}");
 
     let again = cluster.cli_output(&["namespace", "export", "shop", "-o", &file, "--key-file", &key]);
-    assert!(again.contains("cannot write"), "a file is not overwritten: {again}");
+    assert!(again.contains("cannot write"), "an existing file must not be overwritten: {again}");
     let other = path("other.key");
     cluster.cli_ok(&["namespace", "key", "-o", &other]);
     assert!(import(&file, &other).contains("another key file"));
@@ -235,7 +250,7 @@ async fn export_and_import_continue_while_nodes_are_killed() {
     let create = || eu.create("shop").changes(Changes::new().set("cart", "x".repeat(100)));
     let created = futures::stream::iter(0..SESSION_COUNT).map(|_| async { create().await.unwrap().id });
     let mut ids: Vec<_> = created.buffer_unordered(64).collect().await;
-    eventually("all replicas agree", || async { old.digests_agree() }).await;
+    eventually("all replicas converge", || async { old.digests_agree() }).await;
 
     let mut export = eu.export("shop");
     let mut chunks = Vec::new();
@@ -253,7 +268,7 @@ async fn export_and_import_continue_while_nodes_are_killed() {
     assert_eq!(
         (keys.len() as u64, export.progress()),
         (record_count(&chunks), (257, 257)),
-        "nothing comes twice"
+        "no record must be exported twice"
     );
     // On a busy machine the client may retry a create request, which creates an extra session.
     assert!(keys.len() >= SESSION_COUNT, "{} of {SESSION_COUNT}", keys.len());
@@ -266,7 +281,7 @@ async fn export_and_import_continue_while_nodes_are_killed() {
     new.cli_ok(&["node", "kill", "eu-2"]);
     import_all(&eu, rest).await;
     new.cli_ok(&["node", "restart", "eu-2"]);
-    eventually("all replicas agree", || async { new.digests_agree() }).await;
+    eventually("all replicas converge", || async { new.digests_agree() }).await;
     for id in ids.drain(..).step_by(7) {
         assert!(us.get("shop", &id).await.is_ok());
     }

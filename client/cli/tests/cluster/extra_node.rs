@@ -76,7 +76,7 @@ impl ExtraNode {
     pub(crate) fn wait_for_exit(&mut self) -> String {
         let started = Instant::now();
         while self.process.try_wait().unwrap().is_none() {
-            assert!(started.elapsed() < WAIT_TIMEOUT, "the node does not end itself");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for the node to exit");
             std::thread::yield_now();
         }
         std::fs::read_to_string(&self.log).unwrap()
@@ -121,12 +121,12 @@ async fn joining_node_never_reports_existing_session_as_not_found() {
     let started = Instant::now();
     let mut passes_after = 0;
     while passes_after < 2 {
-        assert!(started.elapsed() < WAIT_TIMEOUT, "the newcomer does not serve");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for the new node to serve");
         let serves = is_extra_node_serving(&client).await;
         let responses = stream::iter(&ids).map(|id| get_session(&node, id)).buffer_unordered(64);
         let rejected: Vec<Status> = responses.filter_map(|response| async { response.err() }).collect().await;
         let unknown = rejected.iter().filter(|status| status.code() == Code::NotFound).count();
-        assert_eq!(unknown, 0, "of {SESSION_COUNT} sessions the newcomer does not know {unknown}");
+        assert_eq!(unknown, 0, "of {SESSION_COUNT} sessions, the new node is missing {unknown}");
         // The node may reject requests only until it is active.
         assert!(!serves || rejected.is_empty(), "{:?}", rejected.first());
         passes_after += usize::from(serves);

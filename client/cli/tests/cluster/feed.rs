@@ -24,7 +24,7 @@ async fn read_until(
 ) {
     let reading = async {
         while !condition(received) {
-            let events = watch.next().await.expect("the feed ended").unwrap();
+            let events = watch.next().await.expect("the feed must stay open").unwrap();
             // Ignore `Missed` events that concern only expiries. On a slow machine, a node may be down long
             // enough to miss some.
             let is_wanted = |it: &WatchEvent| !matches!(it.kind, WatchKind::Missed { changes: false, .. });
@@ -32,7 +32,7 @@ async fn read_until(
         }
     };
     let in_time = tokio::time::timeout(WAIT_TIMEOUT, reading).await;
-    assert!(in_time.is_ok(), "told in time: {received:?}");
+    assert!(in_time.is_ok(), "events must arrive in time: {received:?}");
 }
 
 /// Returns a short description of each event, grouped by session key.
@@ -138,16 +138,16 @@ async fn feed_reports_events_in_every_region() {
         summarize_events(&events).into_values().collect::<Vec<_>>(),
         [["created", "cart", "revoked logout"]]
     );
-    let WatchKind::Changed(changed) = &events[1].kind else { panic!("not changed") };
+    let WatchKind::Changed(changed) = &events[1].kind else { panic!("expected a `Changed` event") };
     assert_eq!(
         (&changed.attributes[0].value, changed.counters[0].sum),
         (&None, None),
-        "values were not asked for"
+        "values must be omitted unless requested"
     );
     let mut events = Vec::new();
     read_until(&mut session_watch, &mut events, is_revoked).await;
     let events = summarize_events(&events).into_values().collect::<Vec<_>>();
-    assert_eq!(events.len(), 1, "one session");
+    assert_eq!(events.len(), 1, "there must be exactly one event");
     assert!(events[0].ends_with(&["cart".to_owned(), "revoked logout".to_owned()]), "{events:?}");
     assert!(matches!(clients[2].get("shop", &short).await, Err(Error::NotFound)));
 
@@ -213,7 +213,11 @@ async fn feed_reports_principal_logouts_in_remote_region_and_after_restart() {
     cluster.restart();
     let us = cluster.client("us").await;
     let mut again = us.watch("shop").from_cursor(cursor).await.unwrap();
-    assert_eq!(read_logout_events(&mut again, 2).await, rest, "after a restart, from the cursor");
+    assert_eq!(
+        read_logout_events(&mut again, 2).await,
+        rest,
+        "the feed must resume from the cursor after a restart"
+    );
 
     // A watch on the exempted session does not report the global logout that exempted it.
     let (revoked_watch, exempted_watch) = if exempted == &first {
@@ -272,7 +276,7 @@ async fn feed_resumes_from_cursor_after_disconnect_kill_and_restart() {
         write_round_with_node_down(&cluster, &client, &ids, node, round).await;
         read_until(&mut watch, &mut events, |events| events.len() >= (round + 1) * 8).await;
         assert_eq!(names(&events), expected(round + 1), "after {node} was killed");
-        eventually("digests agree", || async { cluster.digests_agree() }).await;
+        eventually("digests match", || async { cluster.digests_agree() }).await;
     }
 
     // Resume from the first cursor again. Every node has restarted since, so the events come from the log on
@@ -333,7 +337,7 @@ async fn write_round_with_node_down(
             let write = client.update("shop", id, changes).idempotency_key(name.clone().into_bytes());
             write.consistency(Consistency::LocalQuorum).await.is_ok()
         };
-        eventually("the write is taken", is_written).await;
+        eventually("the write is accepted", is_written).await;
     }
     cluster.cli_ok(&["node", "restart", node]);
 }
@@ -439,7 +443,7 @@ async fn explain_reports_concurrent_writes_in_every_region() {
         assert_ne!(comparison_in(&during_partition, region), pb::Comparison::Equal);
     }
     cluster.heal();
-    eventually("digests agree", || async { cluster.digests_agree() }).await;
+    eventually("digests match", || async { cluster.digests_agree() }).await;
 
     for client in [&eu, &us, &ap] {
         let explained = client.explain("shop", &created.id).await.unwrap();
@@ -477,7 +481,7 @@ async fn explain_reports_concurrent_writes_in_every_region() {
 
     let ada = create_on_all_replicas(&eu, Changes::new().auth(Auth::new("ada"))).await;
     eu.end_all_sessions("shop", "ada").await.unwrap();
-    eventually("the logout is explained in the other region", || async {
+    eventually("explain shows the logout in the other region", || async {
         let explained = us.explain("shop", &ada).await.unwrap();
         let ends = explained.writes.iter().filter(|write| write.kind() == pb::WriteKind::EndByPrincipal);
         let reasons: Vec<_> = ends.map(|write| write.name.as_str()).collect();
@@ -514,7 +518,7 @@ async fn cli_watches_archives_and_explains() {
         let watched = threads.spawn(|| cluster.cli(&watching));
         let started = std::time::Instant::now();
         while !(archive.join("cursor").exists() && cursor.exists()) {
-            assert!(started.elapsed() < WAIT_TIMEOUT, "neither begins");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for `archive` and `watch` to start");
             std::thread::yield_now();
         }
         tokio::task::block_in_place(|| {

@@ -104,7 +104,7 @@ impl Cluster {
         let started = Instant::now();
         loop {
             if let Some(status) = self.supervisor.try_wait().unwrap() {
-                panic!("`sojourn up` ended with {status}");
+                panic!("`sojourn up` exited with {status}");
             }
             if let Some(state) = self.ready_state() {
                 self.state = state;
@@ -244,7 +244,10 @@ pub(crate) async fn eventually<F: Future<Output = bool>>(
 ) {
     let started = Instant::now();
     while !condition().await {
-        assert!(started.elapsed() < WAIT_TIMEOUT, "not within {WAIT_TIMEOUT:?}: {description}");
+        assert!(
+            started.elapsed() < WAIT_TIMEOUT,
+            "timed out after {WAIT_TIMEOUT:?} waiting for: {description}"
+        );
         tokio::task::yield_now().await;
     }
 }
@@ -255,7 +258,7 @@ pub(crate) async fn eventually<F: Future<Output = bool>>(
 /// node does not wait for a disconnected replica.
 pub(crate) async fn await_peer_connections(client: &Client, addresses: &[String]) {
     for address in addresses {
-        eventually("the nodes are linked", || async {
+        eventually("the nodes are connected", || async {
             let status = client.status(address, false).await;
             status.is_ok_and(|it| !it.peers.is_empty() && it.peers.iter().all(|peer| peer.connected))
         })

@@ -40,12 +40,19 @@ async fn rejects_untrusted_certificate_and_client_access_to_replication() {
     let client_uri = format!("sojourn://{}/client/app", cluster.cluster_id());
     write_certificate(&tls, "stranger", &client_uri, |params, key| params.self_signed(key).unwrap().pem());
     if let Ok(channel) = raw_grpc::connect_channel(address, &tls, "stranger").await {
-        SessionServiceClient::new(channel).get(get).await.expect_err("an unknown authority was trusted");
+        SessionServiceClient::new(channel)
+            .get(get)
+            .await
+            .expect_err("a certificate from an unknown CA must be rejected");
     }
 
     let channel = raw_grpc::connect_channel(address, &tls, "client").await.unwrap();
     let status = ReplicationServiceClient::new(channel).fetch(FetchRequest::default()).await.unwrap_err();
-    assert_eq!(status.code(), tonic::Code::PermissionDenied, "a client reached replication: {status}");
+    assert_eq!(
+        status.code(),
+        tonic::Code::PermissionDenied,
+        "a client must be denied access to replication: {status}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -53,7 +60,7 @@ async fn client_with_wrong_cluster_id_fails_to_connect() {
     let cluster = Cluster::start("eu", 1);
     let tls: TlsConfig = cluster.tls_config();
     let config = ClientConfig::new(cluster.addresses("eu"), "another-cluster", tls).region("eu");
-    let error = Client::connect(config).await.expect_err("connected to the wrong cluster");
+    let error = Client::connect(config).await.expect_err("connecting to the wrong cluster must fail");
     assert!(!error.to_string().is_empty());
 }
 
@@ -110,7 +117,7 @@ pub(crate) fn run_node_until_exit(config: &Path) -> Output {
         if started.elapsed() > Duration::from_secs(40) {
             child.kill().unwrap();
             let output = child.wait_with_output().unwrap();
-            panic!("the node did not give up: {}", String::from_utf8_lossy(&output.stderr));
+            panic!("the node did not exit: {}", String::from_utf8_lossy(&output.stderr));
         }
         std::thread::yield_now();
     }

@@ -124,15 +124,22 @@ mod framework {
         let session = application.session_for_request(id);
         assert_eq!(session.get::<String>("user").await.unwrap().as_deref(), Some("ada"));
         for (name, text) in unparsable_documents() {
-            assert_eq!(session.get::<String>(&name).await.unwrap(), Some(text), "{name} reads as text");
-            assert!(session.get::<Vec<u32>>(&name).await.is_err(), "{name} is nothing else");
+            assert_eq!(
+                session.get::<String>(&name).await.unwrap(),
+                Some(text),
+                "{name} must be readable as a string"
+            );
+            assert!(
+                session.get::<Vec<u32>>(&name).await.is_err(),
+                "{name} must not be readable as another type"
+            );
         }
         session.insert("visits", 1).await.unwrap();
         session.save().await.unwrap();
         assert_eq!(
             stored_documents(&application.client, &sojourn_session_id(&session)).await,
             all_documents(),
-            "after a save"
+            "a save must preserve the documents"
         );
 
         let session = application.session_for_request(id);
@@ -159,7 +166,7 @@ mod framework {
         assert_eq!(
             stored_documents(&application.client, &sojourn_session_id(&session)).await,
             reserved,
-            "it is another application's"
+            "another application's attribute must be preserved"
         );
     }
 
@@ -179,7 +186,7 @@ mod framework {
             assert_eq!(
                 stored_documents(&application.client, &sojourn_session_id(&session)).await,
                 documents,
-                "after a log-in"
+                "a login must preserve the documents"
             );
             session.insert("exponent", "changed").await.unwrap();
             session.cycle_id().await.unwrap();
@@ -189,10 +196,10 @@ mod framework {
             assert_eq!(
                 stored_documents(&application.client, &sojourn_session_id(&session)).await,
                 expected,
-                "after another one"
+                "a second login must preserve unchanged documents"
             );
             let copied = application.client.get("shop", &sojourn_session_id(&session)).await.unwrap().session;
-            assert_eq!(copied.attributes["text"], Value::from("dark"), "text stays text");
+            assert_eq!(copied.attributes["text"], Value::from("dark"), "a text value must remain text");
         }
     }
 }
@@ -266,7 +273,11 @@ mod web {
         assert_eq!(browser.visit(&app, "/profile").await.body, "dark");
         assert_eq!(browser.visit(&app, "/theme/light").await.status, StatusCode::OK);
         assert_eq!(browser.visit(&app, "/profile").await.body, "light");
-        assert_eq!(stored_documents(&client, &browser.session_id()).await, all_documents(), "after a change");
+        assert_eq!(
+            stored_documents(&client, &browser.session_id()).await,
+            all_documents(),
+            "an update must preserve the other documents"
+        );
 
         write_documents(
             &client,
@@ -275,8 +286,16 @@ mod web {
         )
         .await;
         let response = browser.visit(&app, "/profile").await;
-        assert_eq!(response.status, StatusCode::INTERNAL_SERVER_ERROR, "a field of the struct");
-        assert_eq!(browser.visit(&app, "/read/theme").await.body, "light", "other attributes are not harmed");
+        assert_eq!(
+            response.status,
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "an unparsable struct field must fail the request"
+        );
+        assert_eq!(
+            browser.visit(&app, "/read/theme").await.body,
+            "light",
+            "other attributes must remain readable"
+        );
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -291,7 +310,11 @@ mod web {
             assert_eq!(browser.visit(&app, &format!("/read/{name}")).await.body, text, "{name}");
         }
         assert_eq!(browser.visit(&app, "/login/ada").await.status, StatusCode::OK);
-        assert_eq!(stored_documents(&client, &browser.session_id()).await, all_documents(), "after a log-in");
+        assert_eq!(
+            stored_documents(&client, &browser.session_id()).await,
+            all_documents(),
+            "a login must preserve the documents"
+        );
         for (number, name) in all_documents().keys().enumerate() {
             let action = if number % 2 == 0 { "remove" } else { "replace" };
             assert_eq!(browser.visit(&app, &format!("/{action}/{name}")).await.status, StatusCode::OK);
@@ -343,7 +366,7 @@ async fn cli_prints_and_archives_exact_json_text() {
         let watched = threads.spawn(|| cluster.cli(&watching));
         let started = std::time::Instant::now();
         while !(archive.join("cursor").exists() && cursor.exists()) {
-            assert!(started.elapsed() < WAIT_TIMEOUT, "neither begins");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for `archive` and `watch` to start");
             std::thread::yield_now();
         }
         let set = cluster.cli(&setting);
@@ -355,7 +378,7 @@ async fn cli_prints_and_archives_exact_json_text() {
 
     let json = |text: &[u8]| serde_json::from_slice::<serde_json::Value>(text).unwrap();
     let got = &json(&got.stdout)["session"]["attributes"];
-    assert_eq!(documents_in_cli_output(got), all_documents(), "session get");
+    assert_eq!(documents_in_cli_output(got), all_documents(), "`session get` must print the exact JSON text");
     assert!(got["beyond-f64"]["json"].is_null());
     let changed = json(&watched.stdout)["changed"]["attributes"].clone();
     let to_pair = |it: &serde_json::Value| (it["name"].as_str().unwrap().to_owned(), it["value"].clone());

@@ -40,7 +40,7 @@ async fn increment_counter(
 async fn increment_expecting_eu_pending(client: &Client, session: &Created, level: Consistency) {
     let (_, pending) = increment_counter(client, session, "n", level).await.unwrap_err();
     assert!(pending.contains(&"eu".to_owned()), "{pending:?}");
-    eventually("eu alone is pending", || async {
+    eventually("only `eu` is pending", || async {
         increment_counter(client, session, "tries", level).await.unwrap_err()
             == (to_strings(&["ap", "us"]), to_strings(&["eu"]))
     })
@@ -92,7 +92,7 @@ async fn each_level_waits_for_its_replicas_and_reports_pending_regions() {
     assert_eq!(
         increment_counter(&us, &session, "n", Consistency::LocalQuorum).await,
         Ok(()),
-        "us has all of its replicas"
+        "a local quorum write in `us` must still succeed"
     );
     increment_expecting_eu_pending(&us, &session, Consistency::EachQuorum).await;
     assert_eq!(read_counter(&us, &session, Consistency::LocalQuorum).await.unwrap(), 6);
@@ -105,7 +105,7 @@ async fn each_level_waits_for_its_replicas_and_reports_pending_regions() {
         assert_eq!(
             read_counter(client, &session, Consistency::All).await.unwrap(),
             6,
-            "what was partial has come"
+            "partially acknowledged writes must be visible"
         );
     }
     // A read at level `ALL` sees a write to any replica, even without a causal token.

@@ -33,11 +33,14 @@ async fn touches_never_extend_absolute_deadline() {
             match client.touch("shop", &created.id).await {
                 Ok(touched) => {
                     touches += 1;
-                    assert!(touched.expires_at_ms <= deadline_ms, "the idle deadline is never later");
+                    assert!(
+                        touched.expires_at_ms <= deadline_ms,
+                        "the idle deadline must not exceed the absolute deadline"
+                    );
                     assert!(
                         created_at.elapsed()
                             < Duration::from_millis(ABSOLUTE_TIMEOUT_MS + EXPIRY_TOLERANCE_MS),
-                        "used after its end"
+                        "a touch must fail after the absolute deadline"
                     );
                 }
                 Err(Error::NotFound) => {}
@@ -67,13 +70,13 @@ async fn touches_and_idle_expiry_apply_in_all_regions() {
     for unused in [&eu, &ap] {
         assert!(
             is_live(unused, &created).await,
-            "long past the first idle deadline of regions that nobody asked"
+            "touches in one region must keep the session live in the others"
         );
     }
     let idle_since = Instant::now();
     let expiry_limit = Duration::from_millis(2_000 + EXPIRY_TOLERANCE_MS);
     for client in [&eu, &us, &ap] {
-        eventually("it lies idle for too long", || async { !is_live(client, &created).await }).await;
+        eventually("the idle session expires", || async { !is_live(client, &created).await }).await;
     }
     assert!(idle_since.elapsed() < expiry_limit, "{:?}", idle_since.elapsed());
 }
@@ -95,23 +98,23 @@ async fn each_expiry_is_reported_once_and_leaves_principals_session_list() {
     let mut expired = Vec::new();
     let reading = async {
         while expired.len() < short_lived.len() {
-            let events = watch.next().await.expect("the feed ended").unwrap();
+            let events = watch.next().await.expect("the feed must stay open").unwrap();
             let expiries = events.into_iter().filter(|event| matches!(event.kind, WatchKind::Expired { .. }));
             expired.extend(expiries.map(|event| event.key));
         }
     };
-    tokio::time::timeout(WAIT_TIMEOUT, reading).await.expect("all were told in time");
+    tokio::time::timeout(WAIT_TIMEOUT, reading).await.expect("all expirations must be reported in time");
     expired.sort_unstable();
     let reported_count = expired.len();
     expired.dedup();
-    assert_eq!(expired.len(), reported_count, "each once");
+    assert_eq!(expired.len(), reported_count, "each expiration must be reported once");
     assert!(!expired.contains(&long_lived.session.feed_key));
     for created in &short_lived {
         assert!(expired.contains(&created.session.feed_key));
-        assert!(!is_live(&us, created).await, "told, so it is over");
+        assert!(!is_live(&us, created).await, "a session reported as expired must not be live");
     }
     for client in [&eu, &us, &ap] {
-        eventually("the list has only the session that lives", || async {
+        eventually("only the live session is listed", || async {
             client.list_sessions("shop", "ada").await.unwrap().len() == 1
         })
         .await;
@@ -134,13 +137,14 @@ async fn idle_timeout_change_applies_in_all_regions() {
     assert_eq!((changed.idle_timeout_ms, changed.attributes.len()), (3_600_000, 1));
     ap.touch("shop", &shortened.id).idle_timeout_ms(2_000).consistency(all).await.unwrap();
     for client in [&eu, &us, &ap] {
-        eventually("the shorter one holds", || async { !is_live(client, &shortened).await }).await;
+        eventually("the shorter idle timeout takes effect", || async { !is_live(client, &shortened).await })
+            .await;
     }
 
     // With its original idle timeout, the lengthened session would also have expired by now.
     let first = async {
         loop {
-            let events = watch.next().await.expect("the feed ended").unwrap();
+            let events = watch.next().await.expect("the feed must stay open").unwrap();
             let mut expiries =
                 events.into_iter().filter(|event| matches!(event.kind, WatchKind::Expired { .. }));
             if let Some(expiry) = expiries.next() {
@@ -148,7 +152,8 @@ async fn idle_timeout_change_applies_in_all_regions() {
             }
         }
     };
-    let first = tokio::time::timeout(WAIT_TIMEOUT, first).await.expect("the end is told");
+    let first =
+        tokio::time::timeout(WAIT_TIMEOUT, first).await.expect("the feed must report the end of the session");
     assert_eq!(first, shortened.session.feed_key);
     for client in [&eu, &us, &ap] {
         assert!(is_live(client, &lengthened).await);

@@ -36,7 +36,7 @@ impl Workload {
         for user in self.users {
             sessions.extend(user.await.unwrap());
         }
-        assert!(sessions.len() > 2 * USER_COUNT, "nobody did anything");
+        assert!(sessions.len() > 2 * USER_COUNT, "the workload created too few sessions");
         sessions
     }
 }

@@ -80,7 +80,7 @@ async fn new_and_rotated_ids_are_immediately_readable_in_remote_region() {
             assert_eq!(
                 us.read(rotated.reveal(), read_options_at(level)).await.0,
                 "OK",
-                "{level:?}, by its new id"
+                "{level:?}: a read with the new ID must succeed"
             );
             let bogus_id = format!("{}~{}", created_id.reveal(), "A".repeat(22));
             assert_eq!(us.read(&bogus_id, read_options_at(level)).await.0, "SESSION_NOT_FOUND", "{level:?}");
@@ -115,9 +115,10 @@ async fn check_isolated_region_lookups(cluster: &Cluster, client: &Client, activ
     // This session expires before the network partition, so `us` cannot have missed a touch.
     let expired_before_partition =
         client.create("shop").idle_timeout_ms(1_000).consistency(Consistency::All).await.unwrap().id;
-    eventually("it is over", || async { us.read_outcome(&expired_before_partition).await != "OK" }).await;
+    eventually("the session expires", || async { us.read_outcome(&expired_before_partition).await != "OK" })
+        .await;
     let certainly_expired_at = Instant::now() + 2 * CLOCK_OFFSET_MAX;
-    eventually("every region was heard since", || async {
+    eventually("every region has reported since the expiry", || async {
         let staleness_ms_max = u64::try_from(certainly_expired_at.elapsed().as_millis()).unwrap();
         let fresh =
             pb::ReadOptions { revocations_staleness_ms_max: Some(staleness_ms_max), ..Default::default() };
@@ -130,12 +131,16 @@ async fn check_isolated_region_lookups(cluster: &Cluster, client: &Client, activ
     cluster.isolate("us");
     let created_during_partition =
         client.create("shop").changes(Changes::new().set("a", "1")).await.unwrap().id;
-    eventually("it lies idle in us", || async { us.read_outcome(active).await != "OK" }).await;
+    eventually("the idle timeout elapses in `us`", || async { us.read_outcome(active).await != "OK" }).await;
     for id in
         [created_during_partition.reveal(), active.reveal(), expires_during_partition.id.reveal(), "made-up"]
     {
         let outcome = us.read(id, pb::ReadOptions::default()).await;
-        assert_eq!(outcome, ("NOT_YET".into(), "ap,eu".into()), "us cannot ask");
+        assert_eq!(
+            outcome,
+            ("NOT_YET".into(), "ap,eu".into()),
+            "`us` must report the regions that it cannot reach"
+        );
     }
     assert_eq!(us.read_outcome(&expired_before_partition).await, "SESSION_NOT_FOUND");
     // The causal token shows that `us` has every write that the caller has seen, so `us` can report the
@@ -152,7 +157,7 @@ async fn check_isolated_region_lookups(cluster: &Cluster, client: &Client, activ
     };
     for result in us.0.clone().batch_get(batch).await.unwrap().into_inner().results {
         let Some(pb::batch_get_result::Outcome::Error(error)) = result.outcome else { panic!("{result:?}") };
-        assert_eq!(error.reason, "NOT_YET", "a token is of one session");
+        assert_eq!(error.reason, "NOT_YET", "a causal token must not vouch for a whole batch");
     }
     // The client library fails over to `eu` by itself.
     let in_us = cluster.client("us").await;
@@ -160,14 +165,14 @@ async fn check_isolated_region_lookups(cluster: &Cluster, client: &Client, activ
 
     cluster.heal();
     for id in [&created_during_partition, active] {
-        eventually("us can ask again", || async {
+        eventually("lookups from `us` succeed again", || async {
             let outcome = us.read_outcome(id).await;
             assert_ne!(outcome, "SESSION_NOT_FOUND");
             outcome == "OK"
         })
         .await;
     }
-    eventually("what is unknown everywhere is denied again", || async {
+    eventually("an unknown ID is reported as not found again", || async {
         us.read("made-up", pb::ReadOptions::default()).await.0 == "SESSION_NOT_FOUND"
     })
     .await;
@@ -213,7 +218,7 @@ async fn flood_of_unknown_ids_is_throttled_without_denying_real_sessions() {
         while is_flooded.load(Ordering::Relaxed) {
             assert_eq!(us.read_outcome(&existing_id).await, "OK");
             let new_id = eu.create("shop").await.unwrap().id;
-            eventually("it is known", || async {
+            eventually("the new session is readable", || async {
                 let outcomes = us.read_outcome(&new_id).await;
                 assert_ne!(outcomes, "SESSION_NOT_FOUND");
                 outcomes == "OK"
@@ -278,7 +283,7 @@ async fn restarted_node_never_reports_replicated_session_as_not_found() {
         let outcomes: Vec<String> = responses.into_iter().flatten().map(|(reason, _)| reason).collect();
         assert!(
             !outcomes.iter().any(|outcomes| outcomes == "SESSION_NOT_FOUND"),
-            "of {}: {outcomes:?}",
+            "none of {} sessions must be reported as not found: {outcomes:?}",
             ids.len()
         );
         if outcomes.len() == ids.len() && outcomes.iter().all(|outcomes| outcomes == "OK") {
@@ -309,5 +314,5 @@ async fn logout_of_unreachable_session_completes_after_partition_heals() {
     in_us.delete(&record.id).await.unwrap();
     assert!(in_eu.load(&record.id).await.unwrap().is_some());
     cluster.heal();
-    eventually("the logout is made", || async { in_eu.load(&record.id).await.unwrap().is_none() }).await;
+    eventually("the logout is applied", || async { in_eu.load(&record.id).await.unwrap().is_none() }).await;
 }

@@ -33,9 +33,13 @@ async fn recovers_from_lost_majority_and_keeps_serving_sessions() {
 
     cluster.cli_ok(&["node", "stop", "eu-1"]);
     let rejected = recover_majority(&cluster, "eu-1", &["us-1", "ap-1"]);
-    assert!(!rejected.status.success(), "us-1 and ap-1 are a majority: {}", combined_output(&rejected));
+    assert!(
+        !rejected.status.success(),
+        "must be rejected while us-1 and ap-1 form a majority: {}",
+        combined_output(&rejected)
+    );
     cluster.cli_ok(&["node", "restart", "eu-1"]);
-    eventually("eu-1 is back", || async { eu.get("shop", &created.id).await.is_ok() }).await;
+    eventually("eu-1 serves again", || async { eu.get("shop", &created.id).await.is_ok() }).await;
 
     cluster.cli_ok(&["node", "kill", "us-1"]);
     cluster.cli_ok(&["node", "kill", "ap-1"]);
@@ -58,11 +62,11 @@ async fn recovers_from_lost_majority_and_keeps_serving_sessions() {
         "{recovery_output}"
     );
     cluster.cli_ok(&["node", "restart", "eu-1"]);
-    eventually("eu-1 serves with what it had", || async {
+    eventually("eu-1 serves its existing data", || async {
         eu.get("shop", &created.id).await.is_ok_and(|read| read.session.text("alone") == Some("yes"))
     })
     .await;
-    eventually("it leads alone", || async {
+    eventually("eu-1 accepts quorum writes as the only member", || async {
         eu.create("shop").consistency(Consistency::EachQuorum).await.is_ok()
     })
     .await;
@@ -73,11 +77,9 @@ async fn recovers_from_lost_majority_and_keeps_serving_sessions() {
     // A removed node that returns with an empty disk joins as a new member.
     std::fs::remove_dir_all(cluster.data_dir.path().join("nodes/ap-1")).unwrap();
     cluster.cli_ok(&["node", "restart", "ap-1"]);
-    eventually("ap-1 has joined anew", || async {
-        find_member(&eu, "ap-1").await.state() == NodeState::Active
-    })
-    .await;
-    eventually("it has all", || async {
+    eventually("ap-1 has rejoined", || async { find_member(&eu, "ap-1").await.state() == NodeState::Active })
+        .await;
+    eventually("ap-1 has caught up", || async {
         ap.get("shop", &created.id).await.is_ok_and(|read| read.session.text("alone") == Some("yes"))
     })
     .await;

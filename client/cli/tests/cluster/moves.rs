@@ -61,11 +61,11 @@ async fn client_follows_node_to_new_address_without_failed_requests() {
 
     // The moved node is the first replica of some sessions, so their requests should reach it.
     let writes = || async { client.status(&address, false).await.map_or(0, |status| status.writes_total) };
-    eventually("calls go to the new address", || async { writes().await > 0 }).await;
+    eventually("requests reach the new address", || async { writes().await > 0 }).await;
     STOP.store(true, Ordering::Relaxed);
     let visits = visits.await.unwrap();
     for id in &ids {
-        eventually("each visit counts once", || async {
+        eventually("each visit is counted once", || async {
             client.get("shop", id).await.unwrap().session.counter("visits") == visits
         })
         .await;

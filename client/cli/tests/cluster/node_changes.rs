@@ -44,14 +44,22 @@ async fn drains_and_removes_node_under_load_without_failed_requests() {
     let planned = expect_json(&cluster.cli(&["node", "drain", "eu-4", "--dry-run"]), 0);
     assert_eq!(planned["made"], false);
     assert!(planned["plan"]["partitions"].as_u64().unwrap() > 0, "{planned}");
-    assert_eq!(find_member(&client, "eu-4").await.state(), NodeState::Active, "nothing was done");
-    assert_eq!(cluster.cli(&["node", "drain", "eu-4"]).status.code(), Some(2), "nobody can consent");
+    assert_eq!(
+        find_member(&client, "eu-4").await.state(),
+        NodeState::Active,
+        "a dry run must not change the node's state"
+    );
+    assert_eq!(
+        cluster.cli(&["node", "drain", "eu-4"]).status.code(),
+        Some(2),
+        "a non-interactive drain must require confirmation"
+    );
 
     let drained = expect_json(&cluster.cli(&["node", "drain", "eu-4", "--yes"]), 0);
     assert_eq!(drained["proof"]["open"], serde_json::json!([]), "{drained}");
-    eventually("the drained node forgets what it handed over", || async {
+    eventually("the drained node deletes the data it handed over", || async {
         let status = client.status(EXTRA_NODE_ADDRESS, true).await.unwrap();
-        assert!(!status.ready && status.digests.is_empty(), "it serves nothing");
+        assert!(!status.ready && status.digests.is_empty(), "a drained node must not serve any partition");
         status.sessions == 0
     })
     .await;
@@ -59,7 +67,7 @@ async fn drains_and_removes_node_under_load_without_failed_requests() {
     expect_json(&cluster.cli(&["node", "drain", "eu-4", "--yes"]), 0);
 
     expect_json(&cluster.cli(&["node", "drain", "eu-4", "--undo", "--yes"]), 0);
-    assert!(is_extra_node_serving(&client).await, "it is back");
+    assert!(is_extra_node_serving(&client).await, "the node must serve again");
     let removed = expect_json(&cluster.cli(&["node", "remove", "eu-4", "--yes"]), 0);
     assert_eq!(removed["proof"]["open"], serde_json::json!([]), "{removed}");
     assert_eq!(find_member(&client, "eu-4").await.state(), NodeState::Removed);
@@ -88,7 +96,7 @@ async fn replaces_node_with_lost_disk_under_same_name() {
     };
     assert!(
         matches!(each_quorum_write().await, Err(Error::Partial(_))),
-        "a quorum of eu is both of its nodes"
+        "a quorum in `eu` must require both of its nodes"
     );
 
     let unfinished = cluster.cli(&["node", "replace", "eu-2", "--yes", "--wait", "1s"]);
@@ -108,7 +116,7 @@ async fn replaces_node_with_lost_disk_under_same_name() {
         cluster.cluster_id(),
         cluster.tls_config(),
     ));
-    eventually("the new node's region has all", || has_all_writes(&eu, &sessions)).await;
+    eventually("the new node's region has all writes", || has_all_writes(&eu, &sessions)).await;
     assert!(has_all_writes(&new_node_client.await.unwrap(), &sessions).await);
     assert!(cluster.digests_agree());
 }
@@ -146,10 +154,14 @@ async fn changed_weight_survives_restart() {
     expect_json(&cluster.cli(&["node", "reweight", "eu-2", "7", "--yes"]), 0);
     assert_eq!(find_member(&client, "eu-2").await.weight, 7);
     cluster.cli_ok(&["node", "restart", "eu-2"]);
-    eventually("it takes calls again", || async {
+    eventually("the node is ready again", || async {
         let address = &cluster.addresses("eu")[1];
         client.status(address, false).await.is_ok_and(|status| status.ready)
     })
     .await;
-    assert_eq!(find_member(&client, "eu-2").await.weight, 7, "the file says 1, as before");
+    assert_eq!(
+        find_member(&client, "eu-2").await.weight,
+        7,
+        "an unchanged config file must not reset the weight"
+    );
 }

@@ -61,7 +61,11 @@ async fn principal_logouts_default_to_policy_consistency_level() {
     let shortfall = revoke_listed(0).await.unwrap_err();
     assert!(matches!(&shortfall, Error::Partial(partial) if partial.applied == ["eu"]), "{shortfall}");
     let receipt = revoke_listed(1).consistency(Consistency::LocalOne).wait_all_regions().await.unwrap();
-    assert_eq!(receipt.to_string(), "applied in eu; pending ap, us", "made, and waited for in vain");
+    assert_eq!(
+        receipt.to_string(),
+        "applied in eu; pending ap, us",
+        "the logout must be applied locally and pending elsewhere"
+    );
     let global_logout = || eu.end_all_sessions("shop", "ada").timeout_ms(1_500);
     let shortfall = global_logout().await.unwrap_err();
     assert!(matches!(&shortfall, Error::Partial(_)), "{shortfall}");
@@ -71,15 +75,20 @@ async fn principal_logouts_default_to_policy_consistency_level() {
     // Retry, because on a busy machine the partial result may miss the request's last 100 ms and become a
     // plain timeout.
     let is_partial = |line: &[&str]| cluster.cli(line).status.code() == Some(5);
-    eventually("no level is sent if none is given", || async { is_partial(&logout) }).await;
+    eventually("the CLI defaults to the policy's consistency level", || async { is_partial(&logout) }).await;
     cluster.cli_ok(&[&logout[..], &["--consistency", "local-one", "--durability", "synced"]].concat());
     let set = eu.set_policy("shop", "", Policy::default()).timeout_ms(1_500);
     let shortfall = set.consistency(Consistency::EachQuorum).await.unwrap_err();
     assert!(matches!(&shortfall, Error::Partial(_)), "{shortfall}");
-    assert_eq!(eu.policy("shop").await.unwrap().write_consistency, None, "it is made all the same");
+    assert_eq!(
+        eu.policy("shop").await.unwrap().write_consistency,
+        None,
+        "the policy change must be applied despite the error"
+    );
     let set = ["policy", "set", "--namespace", "shop", "--region", "eu", "--timeout", "1s"];
     let each_quorum = [&set[..], &["--consistency", "each-quorum"]].concat();
-    eventually("the change has a level", || async { is_partial(&each_quorum) }).await;
+    eventually("the policy change uses the given consistency level", || async { is_partial(&each_quorum) })
+        .await;
     cluster.heal();
 }
 
@@ -95,10 +104,11 @@ async fn policy_limits_session_size_and_rejects_adopted_ids_in_every_region() {
     let policy =
         Policy { session_bytes_max: Some(2_048), adopted_ids_allowed: Some(false), ..Policy::default() };
     eu.set_policy("shop", "", policy).await.unwrap();
-    eventually("us knows it", || async { us.policy("shop").await.unwrap().version == 1 }).await;
+    eventually("the policy replicates to `us`", || async { us.policy("shop").await.unwrap().version == 1 })
+        .await;
 
     let read = eu.get("shop", &adopted).after(&small.token).await.unwrap().session;
-    assert_eq!(read.text("a").map(str::len), Some(1_000), "one that was adopted before goes on");
+    assert_eq!(read.text("a").map(str::len), Some(1_000), "a previously adopted ID must remain valid");
     us.create("other").adopted_id(&adopted).await.unwrap();
     us.get("shop", &before.id).after(&before.token).await.unwrap();
     for client in [&eu, &us] {
@@ -114,5 +124,5 @@ async fn policy_limits_session_size_and_rejects_adopted_ids_in_every_region() {
         assert_eq!(field(rejected), "session_bytes_max");
     }
     let read = us.get("shop", &before.id).await.unwrap().session;
-    assert_eq!(read.text("a").map(str::len), Some(4_000), "what it has it keeps");
+    assert_eq!(read.text("a").map(str::len), Some(4_000), "an existing oversized session must keep its data");
 }

@@ -45,14 +45,14 @@ async fn global_logout_revokes_sessions_not_yet_replicated() {
     cluster.isolate("eu");
     let unseen = log_in(&eu, "ada", "tablet").await.unwrap();
     us.end_all_sessions("shop", "ada").await.unwrap();
-    assert!(is_revoked(&us, &known).await, "it counts at once where it was made");
-    assert!(is_live(&eu, &unseen).await, "the region that is cut off cannot know");
+    assert!(is_revoked(&us, &known).await, "the logout must apply immediately in its own region");
+    assert!(is_live(&eu, &unseen).await, "the partitioned region must not see the logout yet");
     let later = log_in(&us, "ada", "phone").await.unwrap();
 
     cluster.heal();
     for client in [&eu, &us] {
         for ended in [&known, &unseen] {
-            eventually("the session is ended", || async { is_revoked(client, ended).await }).await;
+            eventually("the session is revoked", || async { is_revoked(client, ended).await }).await;
             let late = client.update("shop", &ended.id, Changes::new().set("late", "write")).await;
             assert!(
                 matches!(&late, Err(Error::Revoked(details)) if details.metadata["revoke_reason"] == "everywhere")
@@ -61,7 +61,10 @@ async fn global_logout_revokes_sessions_not_yet_replicated() {
         }
         eventually("the later login is live", || async { is_live(client, &later).await }).await;
         eventually("bob is live", || async { is_live(client, &bob).await }).await;
-        eventually("the list follows", || async { list_devices(client, "ada").await == ["phone"] }).await;
+        eventually("only the later login is listed", || async {
+            list_devices(client, "ada").await == ["phone"]
+        })
+        .await;
     }
 }
 
@@ -76,13 +79,13 @@ async fn namespace_logout_revokes_unreplicated_sessions_but_not_later_ones() {
     cluster.isolate("eu");
     let unseen = eu.create("shop").await.unwrap();
     us.end_namespace("shop").await.unwrap();
-    assert!(is_live(&eu, &unseen).await, "the region that is cut off cannot know");
+    assert!(is_live(&eu, &unseen).await, "the partitioned region must not see the logout yet");
     let later = log_in(&us, "ada", "phone").await.unwrap();
-    assert!(is_live(&us, &later).await, "a session that is made after the answer goes on");
+    assert!(is_live(&us, &later).await, "a session created after the logout must stay live");
     cluster.heal();
     for client in [&eu, &us] {
         for ended in [&known, &unseen] {
-            eventually("the session is ended", || async { is_revoked(client, ended).await }).await;
+            eventually("the session is revoked", || async { is_revoked(client, ended).await }).await;
             let late = client.update("shop", &ended.id, Changes::new().set("late", "write")).await;
             let Err(Error::Revoked(details)) = &late else { panic!("{late:?}") };
             assert_eq!(details.metadata["revoke_reason"], "namespace");
@@ -91,7 +94,7 @@ async fn namespace_logout_revokes_unreplicated_sessions_but_not_later_ones() {
     }
     assert!(eu.get("bank", &foreign.id).await.is_ok());
     eu.set_policy("shop", "aal2", Policy::default()).await.unwrap();
-    assert!(is_revoked(&eu, &known).await, "a new policy brings nobody back");
+    assert!(is_revoked(&eu, &known).await, "a new policy must not resurrect revoked sessions");
     let logout_event = async {
         loop {
             let events = feed.next().await.unwrap().unwrap();
@@ -103,7 +106,9 @@ async fn namespace_logout_revokes_unreplicated_sessions_but_not_later_ones() {
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), logout_event).await.expect("the change feed tells it");
+    tokio::time::timeout(Duration::from_secs(20), logout_event)
+        .await
+        .expect("the change feed must report the logout");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -114,7 +119,7 @@ async fn lists_sessions_and_revokes_one_or_all_but_one() {
     let laptop = log_in(&eu, "ada", "laptop").await.unwrap();
     let phone = log_in(&us, "ada", "phone").await.unwrap();
     let tablet = log_in(&us, "ada", "tablet").await.unwrap();
-    eventually("all are listed", || async {
+    eventually("all sessions are listed", || async {
         list_devices(&eu, "ada").await == ["tablet", "phone", "laptop"]
     })
     .await;
@@ -125,19 +130,28 @@ async fn lists_sessions_and_revokes_one_or_all_but_one() {
 
     eu.end_session("shop", "ada", &listed[1].session_ref, "lost").await.unwrap();
     assert!(is_revoked(&eu, &phone).await);
-    eventually("it ends in us", || async { is_revoked(&us, &phone).await }).await;
+    eventually("the session is revoked in `us`", || async { is_revoked(&us, &phone).await }).await;
     us.revoke("shop", &tablet.id, "logout").await.unwrap();
-    eventually("what is over is not listed", || async { list_devices(&eu, "ada").await == ["laptop"] }).await;
+    eventually("ended sessions are no longer listed", || async {
+        list_devices(&eu, "ada").await == ["laptop"]
+    })
+    .await;
 
     let other = log_in(&eu, "ada", "kiosk").await.unwrap();
     eu.end_all_sessions("shop", "ada").keep(&laptop.id).consistency(Consistency::EachQuorum).await.unwrap();
     for client in [&eu, &us] {
-        assert!(is_live(client, &laptop).await && is_revoked(client, &other).await, "every region has it");
+        assert!(
+            is_live(client, &laptop).await && is_revoked(client, &other).await,
+            "the logout must be applied in every region"
+        );
     }
     let foreign = log_in(&eu, "bob", "").await.unwrap();
     let rejected = eu.end_all_sessions("shop", "ada").keep(&foreign.id).await;
     assert_eq!(rejected.unwrap_err().details().unwrap().metadata["field"], "keep_session_id");
-    assert!(is_live(&eu, &laptop).await && is_live(&eu, &foreign).await, "a refused call changes nothing");
+    assert!(
+        is_live(&eu, &laptop).await && is_live(&eu, &foreign).await,
+        "a rejected request must change nothing"
+    );
     let unknown = eu.end_session("shop", "ada", &[7; 16], "lost").await;
     assert!(matches!(unknown, Err(Error::NotFound)), "{unknown:?}");
     let short = eu.end_session("shop", "ada", &[7; 3], "lost").await.unwrap_err();
@@ -148,7 +162,7 @@ async fn lists_sessions_and_revokes_one_or_all_but_one() {
     let session = log_in(&eu, &long, "laptop").await.unwrap();
     assert_eq!(list_devices(&eu, &long).await, ["laptop"]);
     eu.end_all_sessions("shop", &long).await.unwrap();
-    assert!(is_revoked(&eu, &session).await, "whoever can log in can be logged out");
+    assert!(is_revoked(&eu, &session).await, "global logout must accept any principal that can log in");
 }
 
 /// Guards against a known failure of other session stores, in which a user with a limit of 50 sessions had
@@ -161,7 +175,7 @@ async fn session_limit_revokes_same_sessions_in_every_region() {
     let policy = Policy { sessions_max: Some(2), ..Policy::default() };
     let set = eu.set_policy("shop", "", policy).await.unwrap();
     assert_eq!((set.version, set.sessions_max), (1, Some(2)));
-    eventually("us knows the policy", || async { us.policy("shop").await.unwrap() == set }).await;
+    eventually("the policy replicates to `us`", || async { us.policy("shop").await.unwrap() == set }).await;
 
     let mut sessions = Vec::new();
     for device in ["1", "2", "3"] {
@@ -169,7 +183,10 @@ async fn session_limit_revokes_same_sessions_in_every_region() {
     }
     assert_eq!(list_devices(&eu, "ada").await, ["3", "2"]);
     assert!(is_revoked(&eu, &sessions[0]).await);
-    eventually("us has the list", || async { list_devices(&us, "ada").await == ["3", "2"] }).await;
+    eventually("the session list replicates to `us`", || async {
+        list_devices(&us, "ada").await == ["3", "2"]
+    })
+    .await;
 
     cluster.isolate("eu");
     for (client, device) in [(&eu, "4"), (&us, "5"), (&eu, "6"), (&us, "7")] {
@@ -186,7 +203,10 @@ async fn session_limit_revokes_same_sessions_in_every_region() {
     assert_eq!(live_anywhere, 2 * 2);
     cluster.heal();
     for client in [&eu, &us] {
-        eventually("the newest two stay", || async { list_devices(client, "ada").await == ["7", "6"] }).await;
+        eventually("only the newest two sessions remain", || async {
+            list_devices(client, "ada").await == ["7", "6"]
+        })
+        .await;
         for (session, expected_live) in sessions.iter().zip([false, false, false, false, false, true, true]) {
             assert_eq!(is_live(client, session).await, expected_live);
         }
@@ -196,7 +216,7 @@ async fn session_limit_revokes_same_sessions_in_every_region() {
     eu.set_policy("shop", "", reject_policy).await.unwrap();
     let rejected = log_in(&eu, "ada", "8").await.unwrap_err();
     assert_eq!(rejected.details().unwrap().reason, "TOO_MANY_SESSIONS");
-    assert_eq!(list_devices(&eu, "ada").await, ["7", "6"], "a refused login is not listed");
+    assert_eq!(list_devices(&eu, "ada").await, ["7", "6"], "a rejected login must not be listed");
     eu.revoke("shop", &sessions[6].id, "logout").await.unwrap();
     log_in(&eu, "ada", "9").await.unwrap();
 }
@@ -209,7 +229,8 @@ async fn policy_applies_to_new_sessions_in_every_region() {
     let before = eu.create("shop").await.unwrap();
     let limits = Policy { attributes_max: Some(1), value_bytes_max: Some(4), ..Policy::default() };
     eu.set_policy("shop", "aal2", limits).await.unwrap();
-    eventually("us knows it", || async { us.policy("shop").await.unwrap().version == 1 }).await;
+    eventually("the policy replicates to `us`", || async { us.policy("shop").await.unwrap().version == 1 })
+        .await;
     let after = us.create("shop").changes(Changes::new().set("a", "1")).await.unwrap();
     assert_eq!(after.session.idle_timeout_ms, 3_600_000);
     assert_eq!(after.session.absolute_deadline_ms - after.session.created_at_ms, 86_400_000);
@@ -219,14 +240,20 @@ async fn policy_applies_to_new_sessions_in_every_region() {
     assert_eq!(too_many.details().unwrap().metadata["field"], "attributes_max");
     let too_large = us.update("shop", &after.id, Changes::new().set("a", "12345")).await.unwrap_err();
     assert_eq!(too_large.details().unwrap().metadata["field"], "value_bytes_max");
-    assert!(us.create("other").idle_timeout_ms(3_600_001).await.is_ok(), "another namespace is not bound");
+    assert!(
+        us.create("other").idle_timeout_ms(3_600_001).await.is_ok(),
+        "the policy must not apply to another namespace"
+    );
     let existing = eu.get("shop", &before.id).await.unwrap().session;
-    assert_eq!(existing.expires_at_ms, before.session.expires_at_ms, "it keeps the limits of its birth");
+    assert_eq!(
+        existing.expires_at_ms, before.session.expires_at_ms,
+        "an existing session must keep its original limits"
+    );
 
     let tight = Policy { absolute_timeout_ms: Some(1_000), tighten_at_once: Some(true), ..Policy::default() };
     eu.set_policy("shop", "", tight).await.unwrap();
     for client in [&eu, &us] {
-        eventually("it ends", || async {
+        eventually("the session expires", || async {
             matches!(client.get("shop", &before.id).await, Err(Error::NotFound))
         })
         .await;
@@ -236,7 +263,7 @@ async fn policy_applies_to_new_sessions_in_every_region() {
     assert_eq!(rejected.details().unwrap().metadata["field"], "absolute_timeout_ms");
     let rejected = eu.set_policy("shop", "aal9", Policy::default()).await.unwrap_err();
     assert_eq!(rejected.details().unwrap().metadata["field"], "preset");
-    assert_eq!(eu.policy("shop").await.unwrap().version, 2, "a refused call changes nothing");
+    assert_eq!(eu.policy("shop").await.unwrap().version, 2, "a rejected request must change nothing");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -250,7 +277,7 @@ async fn cli_manages_principal_sessions_and_policies() {
     let other = id(cluster.cli(&["session", "create", "--principal", "ada", "--device", "phone"]));
     let listed = cluster.cli_output(&["principal", "sessions", "ada"]);
     assert!(listed.contains("laptop") && listed.contains("phone"), "{listed}");
-    assert!(!listed.contains(&exempted) && !listed.contains(&other), "no id is shown");
+    assert!(!listed.contains(&exempted) && !listed.contains(&other), "the list must not reveal session IDs");
     cluster.cli_ok(&["principal", "logout", "ada", "--keep", &exempted]);
     let listed = cluster.cli_output(&["principal", "sessions", "ada"]);
     assert!(listed.contains("laptop") && !listed.contains("phone"), "{listed}");
@@ -283,7 +310,7 @@ async fn paginated_policy_list_is_complete_in_every_region() {
     }
     wanted.sort();
     for client in [&eu, &us] {
-        eventually("all are listed", || async {
+        eventually("all policies are listed", || async {
             let mut listed = list_policy_namespaces(client, 3).await;
             listed.sort();
             listed == wanted

@@ -33,7 +33,7 @@ async fn a_read_with_touch_extends_the_idle_timeout_at_any_node() {
 
     // A node writes a touch only if it moves the deadline by at least 5% of the idle timeout.
     let initial_deadline_ms = last.session.expires_at_ms;
-    eventually("a touch moves the deadline", || async {
+    eventually("a touch extends the deadline", || async {
         client.get("shop", &last.id).touch().await.unwrap().session.expires_at_ms > initial_deadline_ms
     })
     .await;

@@ -26,17 +26,24 @@ async fn logout_reaches_every_region_after_partition_and_restart() {
     cluster.isolate("ap");
     let revoked = eu.revoke("shop", &session.id, "logout").wait_regions(["us"]).await.unwrap();
     assert_eq!(revoked.receipt.to_string(), "applied in eu, us; pending ap");
-    assert!(is_revoked(&us, &session).await, "the receipt says so");
-    assert!(ap.get("shop", &session.id).await.is_ok(), "cut off, it cannot know");
+    assert!(is_revoked(&us, &session).await, "a region listed as applied must have the revocation");
+    assert!(
+        ap.get("shop", &session.id).await.is_ok(),
+        "the partitioned region must not see the revocation yet"
+    );
     let token = revoked.receipt.token;
     let waited = us.receipt("shop", &session.id, &token).wait_all_regions().timeout_ms(1_000).await.unwrap();
-    assert_eq!(waited.to_string(), "applied in eu, us; pending ap", "the time is up, and that is no error");
+    assert_eq!(
+        waited.to_string(),
+        "applied in eu, us; pending ap",
+        "a wait that times out must return the receipt, not an error"
+    );
     let pending = ap.receipt("shop", &session.id, &token).await.unwrap();
     assert!(!pending.regions["ap"].applied, "{pending}");
 
     cluster.cli_ok(&["node", "kill", "eu-1"]);
     cluster.cli_ok(&["node", "restart", "eu-1"]);
-    eventually("the restarted node gives the receipt anew", || async {
+    eventually("the restarted node returns the same receipt", || async {
         fetch_receipt(&eu, &session, &token)
             .await
             .is_some_and(|it| it.to_string() == "applied in eu, us; pending ap")
@@ -45,12 +52,12 @@ async fn logout_reaches_every_region_after_partition_and_restart() {
 
     cluster.heal();
     for client in [&eu, &us, &ap] {
-        eventually("every region says that all have it", || async {
+        eventually("every region reports a complete receipt", || async {
             let waited = client.receipt("shop", &session.id, &token).wait_all_regions().await;
             waited.is_ok_and(|receipt| receipt.is_complete())
         })
         .await;
-        assert!(is_revoked(client, &session).await, "the receipt says so");
+        assert!(is_revoked(client, &session).await, "a complete receipt must mean the session is revoked");
     }
 }
 
@@ -76,12 +83,12 @@ async fn global_logout_and_revocation_by_reference_return_receipts() {
 
     cluster.heal();
     for client in [&eu, &us, &cluster.client("ap").await] {
-        eventually("all have it", || async {
+        eventually("the receipt is complete", || async {
             let waited = client.principal_receipt(&global_logout.receipt.token).wait_all_regions().await;
             waited.is_ok_and(|receipt| receipt.is_complete())
         })
         .await;
-        assert!(is_revoked(client, &laptop).await, "the receipt says so");
+        assert!(is_revoked(client, &laptop).await, "a complete receipt must mean the session is revoked");
     }
     let error = eu.receipt("shop", &laptop.id, &global_logout.receipt.token).await.unwrap_err();
     assert_eq!(error.details().unwrap().metadata["field"], "token");
@@ -96,12 +103,12 @@ async fn partial_success_reports_regions_and_keeps_write() {
     us.get("shop", &session.id).after(&session.token).await.unwrap();
     let error = eu.revoke("shop", &session.id, "logout").wait_regions(["mars"]).await.unwrap_err();
     assert_eq!(error.details().unwrap().metadata["field"], "wait.regions");
-    assert!(eu.get("shop", &session.id).await.is_ok(), "a refused call changes nothing");
+    assert!(eu.get("shop", &session.id).await.is_ok(), "a rejected request must change nothing");
 
     cluster.isolate("eu");
     let update = eu.update("shop", &session.id, Changes::new().set("partly", "yes"));
     let update = update.consistency(Consistency::EachQuorum).timeout_ms(1_000);
-    let Err(Error::Partial(partial)) = update.await else { panic!("not partial") };
+    let Err(Error::Partial(partial)) = update.await else { panic!("expected `Error::Partial`") };
     assert_eq!(
         (partial.applied, partial.pending),
         (vec!["eu".to_owned()], vec!["ap".to_owned(), "us".to_owned()])
@@ -112,22 +119,29 @@ async fn partial_success_reports_regions_and_keeps_write() {
         partial.details.message
     );
     let create = eu.create("shop").consistency(Consistency::EachQuorum).timeout_ms(1_000);
-    let Err(Error::Partial(created)) = create.await else { panic!("not partial") };
+    let Err(Error::Partial(created)) = create.await else { panic!("expected `Error::Partial`") };
     let first_id = created.new_id.unwrap();
     let rotate = eu.rotate("shop", &first_id).consistency(Consistency::EachQuorum).timeout_ms(1_000);
-    let Err(Error::Partial(rotated)) = rotate.await else { panic!("not partial") };
+    let Err(Error::Partial(rotated)) = rotate.await else { panic!("expected `Error::Partial`") };
     let id = rotated.new_id.unwrap();
-    assert!(id != first_id && eu.get("shop", &id).await.is_ok(), "whoever made it knows its id");
+    assert!(
+        id != first_id && eu.get("shop", &id).await.is_ok(),
+        "a partial rotation must return a usable new ID"
+    );
     let revoke = eu.revoke("shop", &session.id, "logout").consistency(Consistency::EachQuorum);
-    let Err(Error::Partial(revoked)) = revoke.timeout_ms(1_000).await else { panic!("not partial") };
+    let Err(Error::Partial(revoked)) = revoke.timeout_ms(1_000).await else {
+        panic!("expected `Error::Partial`")
+    };
     let once_more = eu.revoke("shop", &session.id, "logout").consistency(Consistency::EachQuorum);
-    let Err(Error::Partial(again)) = once_more.timeout_ms(1_000).await else { panic!("not partial") };
+    let Err(Error::Partial(again)) = once_more.timeout_ms(1_000).await else {
+        panic!("expected `Error::Partial`")
+    };
     assert_eq!((again.applied, again.pending), (revoked.applied.clone(), revoked.pending.clone()));
     let pending = eu.receipt("shop", &session.id, &revoked.token).await.unwrap();
     assert_eq!(pending.to_string(), "applied in eu; pending ap, us");
 
     cluster.heal();
-    eventually("the write that was partly confirmed arrives", || async {
+    eventually("the partially acknowledged write is replicated", || async {
         let read = us.get("shop", &session.id).after(&revoked.token).await;
         matches!(read, Err(Error::Revoked(_)))
     })

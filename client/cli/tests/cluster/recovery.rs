@@ -24,7 +24,8 @@ async fn restarted_node_rejects_sessions_revoked_while_down() {
             let session_id = session.id.reveal().to_owned();
             let request = GetRequest { namespace: "shop".into(), session_id, options: None };
             eventually("the node rejects the session", || async {
-                let status = node.clone().get(request.clone()).await.expect_err("it was revoked");
+                let status =
+                    node.clone().get(request.clone()).await.expect_err("reading a revoked session must fail");
                 status.code() == Code::FailedPrecondition
             })
             .await;

@@ -50,7 +50,11 @@ async fn both_sides_of_network_partition_accept_writes_and_converge() {
     cluster.isolate("eu");
     eu.update("shop", &live.id, Changes::new().set("eu", "yes").add("n", 1)).await.unwrap();
     us.update("shop", &live.id, Changes::new().set("us", "yes").add("n", 10)).await.unwrap();
-    assert_eq!(eu.get("shop", &live.id).await.unwrap().session.text("us"), None, "the link is not cut");
+    assert_eq!(
+        eu.get("shop", &live.id).await.unwrap().session.text("us"),
+        None,
+        "the write must not cross the network partition"
+    );
     eu.revoke("shop", &ended.id, "logout").await.unwrap();
     us.update("shop", &ended.id, Changes::new().set("late", "write")).touch().await.unwrap();
     us.touch("shop", &ended.id).await.unwrap();
@@ -63,7 +67,7 @@ async fn both_sides_of_network_partition_accept_writes_and_converge() {
     assert_eq!(shortfall.details().unwrap().reason, "CONSISTENCY_NOT_REACHED", "{shortfall}");
 
     cluster.heal();
-    eventually("digests agree", || async { cluster.digests_agree() }).await;
+    eventually("digests match", || async { cluster.digests_agree() }).await;
     for client in [&eu, &us, &cluster.client("ap").await] {
         let session = client.get("shop", &live.id).await.unwrap().session;
         assert_eq!((session.text("eu"), session.text("us")), (Some("yes"), Some("yes")));
@@ -93,7 +97,7 @@ async fn concurrent_login_with_lower_assurance_level_wins_in_every_region() {
         );
     }
     cluster.heal();
-    eventually("digests agree", || async { cluster.digests_agree() }).await;
+    eventually("digests match", || async { cluster.digests_agree() }).await;
     for client in &clients {
         let winner = client.get("shop", &created.id).await.unwrap().session.auth.unwrap();
         assert_eq!(
@@ -125,7 +129,7 @@ async fn membership_sessions_and_revocations_survive_full_restart() {
     assert_eq!(identity(&after), identity(&before));
     let read = us.get("shop", &live.id).after(&live.token).await.unwrap();
     assert_eq!(read.session.text("a"), Some("1"));
-    eventually("the revocation is there", || async {
+    eventually("the revocation replicates to `us`", || async {
         matches!(us.get("shop", &ended.id).await, Err(Error::Revoked(_)))
     })
     .await;

@@ -90,7 +90,10 @@ async fn rejects_all_rpcs_with_removed_nodes_certificate() {
 
     let channel = dial().await;
     let member = try_all_rpcs(&channel, &cluster, removed_id, remaining_id).await;
-    assert!(member.iter().all(|(is_admitted, _)| *is_admitted), "a member is let in everywhere: {member:#?}");
+    assert!(
+        member.iter().all(|(is_admitted, _)| *is_admitted),
+        "a member must be admitted for every RPC: {member:#?}"
+    );
     let mut layouts = ClusterServiceClient::new(channel.clone())
         .watch_layout(WatchLayoutRequest {})
         .await
@@ -117,6 +120,6 @@ async fn rejects_all_rpcs_with_removed_nodes_certificate() {
     // With an empty disk, the same name joins as a new node, and its certificate is accepted again.
     std::fs::remove_dir_all(cluster.data_dir.path().join("intruder/data")).unwrap();
     let _new = ExtraNode::start(&cluster, EXTRA_NODE_ADDRESS);
-    eventually("a new node of the name serves", || is_extra_node_serving(&client)).await;
+    eventually("a new node with the same name serves", || is_extra_node_serving(&client)).await;
     ClusterServiceClient::new(dial().await).list_members(ListMembersRequest {}).await.unwrap();
 }

@@ -90,12 +90,12 @@ async fn rolling_restart_fails_no_request_and_duplicates_no_write() {
 
     let total_requests: usize = all_stats.iter().map(|stats| stats.request_count).sum();
     let failed: Vec<&String> = all_stats.iter().flat_map(|stats| &stats.failures).collect();
-    assert!(failed.is_empty(), "{} of {total_requests} calls failed: {failed:#?}", failed.len());
-    assert!(total_requests > 1_000, "{total_requests} calls are no load");
-    eventually("digests agree", || async { cluster.digests_agree() }).await;
+    assert!(failed.is_empty(), "{} of {total_requests} requests failed: {failed:#?}", failed.len());
+    assert!(total_requests > 1_000, "only {total_requests} requests were sent");
+    eventually("digests match", || async { cluster.digests_agree() }).await;
     for stats in &all_stats {
         let visits = eu.get("shop", &stats.session_id).await.unwrap().session.counter("visits");
-        assert_eq!(visits, stats.acknowledged_visits, "each visit counts once");
+        assert_eq!(visits, stats.acknowledged_visits, "each visit must be counted once");
         for batch in stats.created_ids.chunks(256) {
             assert!(eu.batch_get("shop", batch).await.unwrap().iter().all(Result::is_ok));
         }

@@ -63,30 +63,34 @@ async fn login_invalidates_old_id_immediately_and_keeps_concurrent_writes() {
     let in_us =
         GetRequest { namespace: "shop".into(), session_id: rotated.id.reveal().into(), options: None };
     let unknown = SessionServiceClient::new(cluster.channel("us").await).get(in_us).await.unwrap_err();
-    assert_eq!(unknown.get_details_error_info().unwrap().reason, "NOT_YET", "eu may know the new id");
+    assert_eq!(
+        unknown.get_details_error_info().unwrap().reason,
+        "NOT_YET",
+        "the new ID must not be denied while `eu` is unreachable"
+    );
 
     cluster.heal();
     for client in &clients {
-        eventually("the old id is dead", || async { is_rejected_as_rotated(client, &old).await }).await;
+        eventually("the old ID is rejected", || async { is_rejected_as_rotated(client, &old).await }).await;
         let read = client.get("shop", &rotated.id).after(&rotated.token).await.unwrap();
         assert_eq!((read.session.principal(), read.id_replaced), (Some("ada"), false));
         assert_eq!((read.session.text("cart"), read.session.text("theme")), (Some("1 apple"), Some("dark")));
         assert_eq!(read.session.absolute_deadline_ms, before.absolute_deadline_ms);
         assert!(read.session.rotated_at_ms >= before.created_at_ms);
-        eventually("what us wrote is there", || async {
+        eventually("the write from `us` is merged", || async {
             let read = client.get("shop", &rotated.id).await.unwrap().session;
             (read.text("us"), read.counter("n"), read.text("late")) == (Some("yes"), 1, None)
         })
         .await;
     }
     assert_all_operations_reject_id(us, &old).await;
-    eventually("one session, one line", || async {
+    eventually("the rotated session is listed once", || async {
         us.list_sessions("shop", "ada").await.unwrap().len() == 1
     })
     .await;
     us.revoke("shop", &rotated.id, "logout").await.unwrap();
     for id in [&old, &rotated.id] {
-        eventually("the logout holds, by whichever id", || async {
+        eventually("the logout applies to each of the session's IDs", || async {
             matches!(eu.get("shop", id).await, Err(Error::Revoked(_)))
         })
         .await;
@@ -113,8 +117,8 @@ async fn routine_rotation_accepts_both_ids_during_grace_period() {
             assert!(matches!(again, Err(Error::AlreadyRotated(_))), "{again:?}");
         }
     }
-    assert!(us.list_sessions("shop", "ada").await.unwrap().is_empty(), "a refused login is not listed");
-    eventually("both wrote to one session", || async {
+    assert!(us.list_sessions("shop", "ada").await.unwrap().is_empty(), "a rejected login must not be listed");
+    eventually("both writes apply to the same session", || async {
         eu.get("shop", &rotated.id).await.unwrap().session.counter("n") == 2
     })
     .await;
@@ -125,7 +129,7 @@ async fn routine_rotation_accepts_both_ids_during_grace_period() {
     assert!(matches!(eu.get("shop", &ended.id).await, Err(Error::Revoked(_))));
 
     for client in [&eu, &us] {
-        eventually("the grace ends", || async { is_rejected_as_rotated(client, &old).await }).await;
+        eventually("the grace period ends", || async { is_rejected_as_rotated(client, &old).await }).await;
         assert!(is_current_id(client, &rotated.id).await);
     }
     assert_all_operations_reject_id(&eu, &old).await;
@@ -160,7 +164,7 @@ async fn concurrent_rotations_converge_on_one_session() {
     let ids = [in_eu.unwrap().id, in_us.unwrap().id];
     assert!(is_current_id(eu, &ids[0]).await && is_current_id(us, &ids[1]).await);
     cluster.heal();
-    eventually("digests agree", || async { cluster.digests_agree() }).await;
+    eventually("digests match", || async { cluster.digests_agree() }).await;
     let mut current = Vec::new();
     for client in &clients {
         for id in &ids {
@@ -178,13 +182,14 @@ async fn concurrent_rotations_converge_on_one_session() {
     let routine = us.rotate("shop", &ids[1]).grace_ms(600_000).await.unwrap();
     cluster.heal();
     for client in &clients {
-        eventually("the login holds", || async { is_current_id(client, &login.id).await }).await;
+        eventually("the login's ID wins", || async { is_current_id(client, &login.id).await }).await;
         for id in [&routine.id, &ids[0], &ids[1], &succeeded.id, &first] {
-            eventually("all others are dead", || async { is_rejected_as_rotated(client, id).await }).await;
+            eventually("all other IDs are rejected", || async { is_rejected_as_rotated(client, id).await })
+                .await;
         }
         assert!(is_current_id(client, &login.id).await);
         let has_one_session = || async { client.list_sessions("shop", "ada").await.unwrap().len() == 1 };
-        eventually("one session, one line", has_one_session).await;
+        eventually("the rotated session is listed once", has_one_session).await;
     }
 }
 
@@ -214,10 +219,14 @@ async fn replay_of_old_id_appears_in_feed_and_explain() {
         panic!("{event_kinds:?}")
     };
     assert!(changed.login_changed);
-    assert_eq!(event_kinds[1..event_kinds.len() - 1], [WatchKind::Replayed], "ten uses, told once");
+    assert_eq!(
+        event_kinds[1..event_kinds.len() - 1],
+        [WatchKind::Replayed],
+        "ten replays must be reported as one event"
+    );
 
     us.get("shop", &rotated.id).after(&rotated.token).await.unwrap();
-    eventually("it is explained in us", || async {
+    eventually("explain shows the replay in `us`", || async {
         let explained = us.explain("shop", &rotated.id).await.unwrap();
         let kinds: Vec<_> = explained.writes.iter().map(feed_pb::KnownWrite::kind).collect();
         assert!(kinds.contains(&feed_pb::WriteKind::RotateWithoutGrace), "{kinds:?}");
@@ -230,13 +239,13 @@ async fn replay_of_old_id_appears_in_feed_and_explain() {
     let status: serde_json::Value = serde_json::from_slice(&cluster.cli(&["status"]).stdout).unwrap();
     let replays =
         status["nodes"].as_array().unwrap().iter().map(|node| node["replays_total"].as_u64().unwrap());
-    assert!(replays.sum::<u64>() >= 11, "each use counts: {status}");
+    assert!(replays.sum::<u64>() >= 11, "every replay must be counted: {status}");
 
     // Rotate through the CLI, and check that neither the explanation nor the log reveals a session ID.
     let rotate = ["session", "rotate", rotated.id.reveal(), "--namespace", "shop", "--grace", "0s"];
     let response: serde_json::Value = serde_json::from_slice(&cluster.cli(&rotate).stdout).unwrap();
     let newest = SessionId::new(response["session_id"].as_str().unwrap());
-    eventually("the newest id works", || async { is_current_id(&us, &newest).await }).await;
+    eventually("the newest ID is valid", || async { is_current_id(&us, &newest).await }).await;
     let explained = cluster.cli_output(&["explain", "shop", newest.reveal()]);
     assert!(explained.contains("WRITE_KIND_REPLAY"), "{explained}");
     let secret = newest.reveal().split('~').nth(1).unwrap();
@@ -263,15 +272,20 @@ async fn retried_rotation_returns_same_id_and_invalid_input_is_rejected() {
     let ids = [rotate(&eu).await.unwrap().id, rotate(&eu).await.unwrap().id, rotate(&us).await.unwrap().id];
     assert!(ids.iter().all(|id| *id == ids[0]));
     assert_eq!(us.get("shop", &ids[0]).await.unwrap().session.counter("n"), 1);
-    assert!(matches!(eu.rotate("shop", &old).await, Err(Error::Rotated(_))), "not by another key");
+    assert!(
+        matches!(eu.rotate("shop", &old).await, Err(Error::Rotated(_))),
+        "a retry with another idempotency key must be rejected"
+    );
     let reused = eu.rotate("shop", &ids[0]).idempotency_key(key()).await.unwrap_err();
     assert_eq!(reused.reason(), "IDEMPOTENCY_KEY_REUSED");
 
     let revoked = create_on_all_replicas(&eu, Changes::new()).await;
     eu.revoke("shop", &revoked, "logout").await.unwrap();
     let expired = eu.create("shop").idle_timeout_ms(1_000).await.unwrap().id;
-    eventually("it expires", || async { matches!(eu.get("shop", &expired).await, Err(Error::NotFound)) })
-        .await;
+    eventually("the session expires", || async {
+        matches!(eu.get("shop", &expired).await, Err(Error::NotFound))
+    })
+    .await;
     let current = ids[0].reveal();
     let first = old.reveal();
     let unknown = format!("{first}~{}", "A".repeat(22));
@@ -325,9 +339,9 @@ async fn retried_rotation_returns_same_id_and_invalid_input_is_rejected() {
         let status = sessions.rotate(request).await.expect_err(case);
         assert_eq!(status.code(), code, "{case}: {status}");
         assert_eq!(status.get_details_error_info().expect(case).reason, reason, "{case}");
-        assert!(!status.message().contains(first), "{case}: the error shows the session id");
+        assert!(!status.message().contains(first), "{case}: the error must not contain the session ID");
     }
     let looks_rotated = eu.create("shop").adopted_id(&SessionId::new(&unknown)).await.unwrap_err();
     assert_eq!(looks_rotated.details().unwrap().metadata["field"], "adopted_session_id");
-    assert!(is_current_id(&eu, &ids[0]).await, "nothing was changed");
+    assert!(is_current_id(&eu, &ids[0]).await, "rejected requests must change nothing");
 }

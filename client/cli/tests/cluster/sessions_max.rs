@@ -48,7 +48,8 @@ async fn list_devices(client: &Client, principal: &str) -> Vec<String> {
 async fn set_policy_and_wait(clients: &[&Client], policy: Policy) {
     let set = clients[0].set_policy("shop", "", policy).await.unwrap();
     for client in clients {
-        eventually("the policy is known", || async { client.policy("shop").await.unwrap() == set }).await;
+        eventually("the policy is replicated", || async { client.policy("shop").await.unwrap() == set })
+            .await;
     }
 }
 
@@ -64,7 +65,10 @@ async fn session_revoked_by_limit_stays_revoked() {
     for principal in ["ada", "bob"] {
         log_in(&eu, principal, "1").await;
         victims.push(log_in(&eu, principal, "2").await);
-        eventually("us has the list", || async { list_devices(&us, principal).await == ["2", "1"] }).await;
+        eventually("the session list replicates to `us`", || async {
+            list_devices(&us, principal).await == ["2", "1"]
+        })
+        .await;
     }
     cluster.isolate("eu");
     log_in(&eu, "ada", "3").await;
@@ -76,19 +80,27 @@ async fn session_revoked_by_limit_stays_revoked() {
     // Neither side revoked the two victims; they exceed the limit only after the sides merge. For Ada, read
     // the session. For Bob, list the sessions and revoke another one. Then raise the limit, which must not
     // revive either victim.
-    eventually("both sides are known", || is_revoked(&ap, &victims[0])).await;
-    eventually("the newest two stay", || async { list_devices(&ap, "bob").await == ["4", "3"] }).await;
+    eventually("logins from both sides merge and exceed the limit", || is_revoked(&ap, &victims[0])).await;
+    eventually("only the newest two sessions remain", || async {
+        list_devices(&ap, "bob").await == ["4", "3"]
+    })
+    .await;
     let newest = ap.list_sessions("shop", "bob").await.unwrap().remove(0).session_ref;
     ap.end_session("shop", "bob", &newest, "lost").await.unwrap();
     assert_eq!(list_devices(&ap, "bob").await, ["3"]);
     set_policy_and_wait(&[&ap, &eu, &us], at_most(9)).await;
     for client in [&ap, &eu, &us] {
         for victim in &victims {
-            eventually("it is ended for good", || is_revoked(client, victim)).await;
+            eventually("the evicted session stays revoked", || is_revoked(client, victim)).await;
         }
-        eventually("ada's newest two are live", || async { list_devices(client, "ada").await == ["4", "3"] })
-            .await;
-        eventually("bob's one is live", || async { list_devices(client, "bob").await == ["3"] }).await;
+        eventually("ada's newest two sessions are live", || async {
+            list_devices(client, "ada").await == ["4", "3"]
+        })
+        .await;
+        eventually("bob's remaining session is live", || async {
+            list_devices(client, "bob").await == ["3"]
+        })
+        .await;
     }
 }
 
@@ -102,8 +114,8 @@ async fn ended_sessions_do_not_count_toward_limit() {
     set_policy_and_wait(&[&eu, &us], reject_policy).await;
     for device in ["1", "2"] {
         let session = log_in_short_lived(&eu, "ada", device).await;
-        eventually("us has it", || is_live(&us, &session)).await;
-        eventually("it has lapsed", || has_expired(&us, &session)).await;
+        eventually("the session replicates to `us`", || is_live(&us, &session)).await;
+        eventually("the session expires", || has_expired(&us, &session)).await;
     }
     // Both logins succeed, because the two expired sessions do not count.
     for device in ["3", "4"] {
@@ -117,15 +129,15 @@ async fn ended_sessions_do_not_count_toward_limit() {
     set_policy_and_wait(&[&us, &eu], end_oldest).await;
     let older = log_in(&us, "bob", "old").await;
     let lapsed = log_in_short_lived(&us, "bob", "lapsed").await;
-    eventually("it has lapsed", || has_expired(&us, &lapsed)).await;
+    eventually("the session expires", || has_expired(&us, &lapsed)).await;
     log_in(&us, "bob", "new").await;
-    assert!(is_live(&us, &older).await, "the one that has lapsed made room");
+    assert!(is_live(&us, &older).await, "an expired session must not count toward the limit");
 
     let exempted = log_in(&eu, "eve", "kept").await;
     log_in(&eu, "eve", "other").await;
     eu.end_all_sessions("shop", "eve").keep(&exempted.id).await.unwrap();
     log_in(&eu, "eve", "new").await;
-    assert!(is_live(&eu, &exempted).await, "the one that was logged out made room");
+    assert!(is_live(&eu, &exempted).await, "a logged-out session must not count toward the limit");
     assert_eq!(list_devices(&eu, "eve").await, ["new", "kept"]);
 }
 
@@ -162,7 +174,7 @@ async fn rejected_login_does_not_revoke_existing_session() {
     let too_large = login_changes("ada", "3").set("note", vec![b'x'; 1 << 20]);
     let too_large = eu.create("shop").changes(too_large).await;
     assert!(matches!(too_large, Err(Error::LimitExceeded(_))), "{too_large:?}");
-    assert!(is_live(&eu, &first).await, "the principal's session goes on");
+    assert!(is_live(&eu, &first).await, "a rejected login must not evict the existing session");
     log_in(&eu, "ada", "4").await;
-    assert!(is_revoked(&eu, &first).await, "a login that is made ends it");
+    assert!(is_revoked(&eu, &first).await, "a successful login must evict the existing session");
 }

@@ -38,20 +38,23 @@ async fn bounded_read_fails_during_network_partition_and_reports_lag() {
     let session = log_in(&eu).await;
     us.get("shop", &session.id).after(&session.token).await.unwrap();
     for client in [&eu, &us] {
-        eventually("each knows the other", || knows_lag_of_all_regions(client, &session)).await;
+        eventually("each region reports the revocation lag of the others", || {
+            knows_lag_of_all_regions(client, &session)
+        })
+        .await;
     }
     let plain = eu.get("shop", &session.id).await.unwrap();
-    assert!(plain.revocations_staleness_ms.is_empty(), "only if asked for");
+    assert!(plain.revocations_staleness_ms.is_empty(), "staleness must be reported only on request");
 
     cluster.isolate("us");
     let partitioned_at = Instant::now();
-    eventually("a bounded read refuses", || async {
+    eventually("a bounded read is rejected", || async {
         let partitioned_ms = elapsed_ms(partitioned_at);
         match read_with_staleness_bound(&eu, &session).await {
             Ok(age_ms) => {
                 assert!(
                     partitioned_ms <= age_ms && age_ms <= STALENESS_BOUND_MS,
-                    "{partitioned_ms} ms cut off, {age_ms} ms told"
+                    "partitioned for {partitioned_ms} ms, reported lag {age_ms} ms"
                 );
                 false
             }
@@ -73,14 +76,17 @@ async fn bounded_read_fails_during_network_partition_and_reports_lag() {
 
     us.end_all_sessions("shop", "ada").await.unwrap();
     let ended_at = Instant::now();
-    assert!(eu.get("shop", &session.id).await.is_ok(), "a read without a bound is as local as ever");
+    assert!(eu.get("shop", &session.id).await.is_ok(), "an unbounded read must still be served locally");
     cluster.heal();
-    eventually("the logout arrives", || async {
+    eventually("the logout is replicated", || async {
         let ended_ms = elapsed_ms(ended_at);
         match eu.get("shop", &session.id).report_revocations_staleness().await {
             Ok(read) => {
                 let age_ms = read.revocations_staleness_ms["us"].unwrap();
-                assert!(age_ms >= ended_ms, "{ended_ms} ms after a logout it is not there, {age_ms} ms told");
+                assert!(
+                    age_ms >= ended_ms,
+                    "logout missing after {ended_ms} ms, but reported lag is {age_ms} ms"
+                );
                 false
             }
             Err(error) => matches!(error, Error::Revoked(_)),
@@ -99,11 +105,11 @@ async fn lag_is_unknown_for_region_unreachable_since_restart() {
     let cluster = Cluster::start("eu,us,ap", 1);
     let eu = cluster.client("eu").await;
     let session = eu.create("shop").await.unwrap();
-    eventually("us is known", || knows_lag_of_all_regions(&eu, &session)).await;
+    eventually("the revocation lag of `us` is known", || knows_lag_of_all_regions(&eu, &session)).await;
     cluster.isolate("us");
     cluster.cli_ok(&["node", "kill", "eu-1"]);
     cluster.cli_ok(&["node", "restart", "eu-1"]);
-    eventually("it is unknown", || async {
+    eventually("the revocation lag of `us` is unknown", || async {
         let read = eu.get("shop", &session.id).report_revocations_staleness().await;
         read.is_ok_and(|read| {
             let lags = read.revocations_staleness_ms;
@@ -112,5 +118,5 @@ async fn lag_is_unknown_for_region_unreachable_since_restart() {
     })
     .await;
     cluster.heal();
-    eventually("it is known again", || knows_lag_of_all_regions(&eu, &session)).await;
+    eventually("the revocation lag of `us` is known again", || knows_lag_of_all_regions(&eu, &session)).await;
 }

@@ -18,7 +18,7 @@ async fn second_up_is_rejected_and_nodes_exit_with_supervisor() {
     let is_running = |pid: &u64| {
         std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
     };
-    eventually("no node is left", || async { !pids.iter().any(is_running) }).await;
+    eventually("all nodes have exited", || async { !pids.iter().any(is_running) }).await;
     cluster.restart();
     cluster.client("eu").await.create("shop").await.unwrap();
 }

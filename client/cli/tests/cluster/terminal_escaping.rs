@@ -18,7 +18,7 @@ fn assert_escaped(command: &str, output: &str, occurrences_min: usize) {
     assert!(!output.lines().any(|line| line.starts_with("FORGED")), "{command}: {output}");
     assert!(
         output.matches(ESCAPED_TEXT).count() >= occurrences_min,
-        "{command} shows it {occurrences_min} times: {output}"
+        "{command} must print the escaped text {occurrences_min} times: {output}"
     );
 }
 
@@ -43,7 +43,7 @@ async fn cli_escapes_control_characters_in_user_data() {
         let watched = threads.spawn(|| cluster.cli_human_output(&watching));
         let started = std::time::Instant::now();
         while !cursor.exists() {
-            assert!(started.elapsed() < WAIT_TIMEOUT, "the watch does not begin");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for `watch` to start");
             std::thread::yield_now();
         }
         let ended = tokio::task::block_in_place(|| {
@@ -59,7 +59,7 @@ async fn cli_escapes_control_characters_in_user_data() {
     assert_escaped("watch", &watched, 7);
     let got = cluster.cli_human_output(&["session", "get", id.reveal()]);
     assert_escaped("session get", &got, 8);
-    assert!(got.contains(r#"{"a":"\u{9b}31m\u{202e}"}"#), "quotes stay as they are: {got}");
+    assert!(got.contains(r#"{"a":"\u{9b}31m\u{202e}"}"#), "quotes must not be escaped: {got}");
     assert_escaped(
         "principal sessions",
         &cluster.cli_human_output(&["principal", "sessions", HOSTILE_TEXT]),

@@ -32,9 +32,11 @@ impl NodeConnection {
     ) -> Result<Option<String>, String> {
         let options = Some(pb::ReadOptions { causal_token: token_bytes(token), ..Default::default() });
         let get = pb::GetRequest { namespace: "shop".into(), session_id: id.reveal().into(), options };
-        let Reply::Get(response) = self.send_request(Call::Get(get)).await? else { panic!("another answer") };
+        let Reply::Get(response) = self.send_request(Call::Get(get)).await? else {
+            panic!("unexpected response")
+        };
         let kind = response.session.unwrap().attributes.remove(name).and_then(|value| value.kind);
-        Ok(kind.map(|kind| if let Kind::Text(text) = kind { text } else { panic!("no text") }))
+        Ok(kind.map(|kind| if let Kind::Text(text) = kind { text } else { panic!("expected a text value") }))
     }
 
     async fn touch(&mut self, id: &SessionId, token: &CausalToken) -> Result<(), String> {
@@ -89,7 +91,7 @@ async fn partitioned_region_returns_not_yet_until_it_has_tokens_writes() {
         assert_eq!(
             node.read_text_attribute(&id, "step", &creation_token).await.unwrap(),
             None,
-            "what it has seen it serves"
+            "a read with an already applied token must be served"
         );
     }
 
@@ -113,7 +115,7 @@ async fn client_switching_regions_reads_its_own_writes_in_order() {
         let changes = Changes::new().set("step", step.to_string()).add("n", 1);
         let written = writer.update("shop", &id, changes).after(&token).await.unwrap().token;
         let read = reader.get("shop", &id).after(&written).await.unwrap();
-        assert_eq!(read.session.text("step"), Some(step.to_string().as_str()), "by the later of two writes");
+        assert_eq!(read.session.text("step"), Some(step.to_string().as_str()), "the later write must win");
         assert_eq!(read.session.counter("n"), i64::try_from(step).unwrap());
         assert!(read.token.as_bytes().len() < TOKEN_BYTES_MAX);
         token = read.token;

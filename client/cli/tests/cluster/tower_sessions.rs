@@ -132,7 +132,7 @@ async fn stored_session(client: &Client, browser: &Browser) -> Option<Held> {
 
 /// Returns the time from the session's last use to its expiry, in seconds.
 async fn session_ttl_s(client: &Client, browser: &Browser) -> u64 {
-    let held = stored_session(client, browser).await.expect("a live session");
+    let held = stored_session(client, browser).await.expect("the session must be live");
     (held.expires_at_ms - held.last_seen_ms).div_ceil(1_000)
 }
 
@@ -166,11 +166,23 @@ async fn each_save_writes_changes_since_previous_save() {
     let (app, _) = build_shop_app(&cluster.client("eu").await);
     let mut browser = Browser::default();
     visit_ok(&mut browser, &app, "/set:a:1/save/set:b:1").await;
-    assert_eq!(visit_ok(&mut browser, &app, "/get:a/get:b").await, "11", "a new session");
+    assert_eq!(
+        visit_ok(&mut browser, &app, "/get:a/get:b").await,
+        "11",
+        "a new session must store both values"
+    );
     visit_ok(&mut browser, &app, "/set:a:2/remove:b/save/set:a:1/set:b:1").await;
-    assert_eq!(visit_ok(&mut browser, &app, "/get:a/get:b").await, "11", "changed and changed back");
+    assert_eq!(
+        visit_ok(&mut browser, &app, "/get:a/get:b").await,
+        "11",
+        "a value changed and changed back must be preserved"
+    );
     visit_ok(&mut browser, &app, "/set:c:1/save/remove:c").await;
-    assert_eq!(visit_ok(&mut browser, &app, "/get:c").await, "-", "added and removed");
+    assert_eq!(
+        visit_ok(&mut browser, &app, "/get:c").await,
+        "-",
+        "a value added and then removed must be absent"
+    );
     visit_ok(&mut browser, &app, "/clear/save/set:a:3/save/set:b:3").await;
     assert_eq!(visit_ok(&mut browser, &app, "/get:a/get:b").await, "33");
 }
@@ -206,11 +218,19 @@ async fn last_saved_expiry_wins_whether_shorter_or_longer() {
     let mut long = Browser::default();
     let mut fixed_deadline = Browser::default();
     visit_ok(&mut short, &app, "/set:a:1").await;
-    assert_eq!(session_ttl_s(&client, &short).await, 14 * 24 * 3_600, "the framework's default");
+    assert_eq!(
+        session_ttl_s(&client, &short).await,
+        14 * 24 * 3_600,
+        "the TTL must be the framework's default"
+    );
     visit_ok(&mut long, &app, "/set:a:1/for:2").await;
     assert_eq!(session_ttl_s(&client, &long).await, 2);
     visit_ok(&mut long, &app, "/set:a:2/for:2592000").await;
-    assert_eq!(session_ttl_s(&client, &long).await, 30 * 24 * 3_600, "longer than at first");
+    assert_eq!(
+        session_ttl_s(&client, &long).await,
+        30 * 24 * 3_600,
+        "the TTL must be extendable beyond its initial value"
+    );
     visit_ok(&mut fixed_deadline, &app, "/set:a:1/until:3000").await;
     let end_ms = stored_session(&client, &fixed_deadline).await.unwrap().expires_at_ms;
     visit_ok(&mut fixed_deadline, &app, "/set:a:2/until:60").await;
@@ -219,7 +239,10 @@ async fn last_saved_expiry_wins_whether_shorter_or_longer() {
 
     let response = short.visit(&app, "/for:2").await;
     assert!(response.set_cookie.unwrap().contains("Max-Age=2"));
-    eventually("two seconds are over", || async { stored_session(&client, &short).await.is_none() }).await;
+    eventually("the two-second session expires", || async {
+        stored_session(&client, &short).await.is_none()
+    })
+    .await;
     assert_eq!(short.visit(&app, "/get:a").await.body, "-");
     assert_eq!(visit_ok(&mut long, &app, "/get:a").await, "2");
 }
@@ -281,7 +304,10 @@ async fn cookie_max_age_matches_session_ttl() {
         assert!(cookie.split("; ").any(|part| part == age), "{steps}: {cookie}");
     }
     let response = browser.visit(&session_cookie_app, "/get:a").await;
-    assert!(!response.set_cookie.unwrap().contains("Max-Age"), "it goes with the browser");
+    assert!(
+        !response.set_cookie.unwrap().contains("Max-Age"),
+        "a browser-session cookie must not have Max-Age"
+    );
 }
 
 /// A clock whose wall time is one hour ahead of the system clock.
@@ -311,7 +337,7 @@ async fn active_session_survives_application_clock_one_hour_behind() {
 
     let mut client = None;
     let mut other = None;
-    eventually("the node takes calls", || async {
+    eventually("the node is ready", || async {
         Client::connect(cluster.client_config("eu")).await.is_ok_and(|client| client.region() == "eu")
     })
     .await;
@@ -319,7 +345,7 @@ async fn active_session_survives_application_clock_one_hour_behind() {
     let (app, _) = build_shop_app(&client);
     let mut used = Browser::default();
     let idle = other.get_or_insert(Browser::default());
-    eventually("sessions are made", || {
+    eventually("a session can be created", || {
         let request = used.send(&app, "/set:a:1/for:2");
         async { request.await.status == StatusCode::OK }
     })

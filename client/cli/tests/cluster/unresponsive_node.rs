@@ -57,7 +57,7 @@ async fn unresponsive_node_does_not_block_requests_that_others_can_serve() {
     };
     let completed = tokio::time::timeout(WAIT_TIMEOUT - Duration::from_secs(10), requests).await;
     signal_node(&cluster, "eu-2", "-CONT");
-    assert!(completed.is_ok(), "a call waits for the silent node");
+    assert!(completed.is_ok(), "requests must not block on the unresponsive node");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -70,5 +70,9 @@ async fn node_waiting_for_lookup_is_not_marked_unresponsive() {
     let remote_session = us.create("shop").await.unwrap().id;
     // The `eu` node waits for its lookup in `us` before it responds. The client can reach `us` directly.
     eu.get("shop", &remote_session).await.unwrap();
-    assert_eq!(eu.create("shop").await.unwrap().replica_id, local_replica_id, "its own region answers");
+    assert_eq!(
+        eu.create("shop").await.unwrap().replica_id,
+        local_replica_id,
+        "the client's own region must serve the request"
+    );
 }

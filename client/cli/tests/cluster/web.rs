@@ -47,13 +47,13 @@ async fn user_reads_own_writes_in_another_region() {
     }
     assert!(
         matches!(eu.get("shop", &before.session_id()).await, Err(Error::Rotated(_))),
-        "the id before the log-in"
+        "the pre-login ID must be rejected"
     );
 
     let stolen = browser.clone();
     assert_eq!(browser.visit(&in_us, "/logout").await.body, "goodbye");
     assert_eq!(browser.cookie, None);
-    eventually("the logout in us holds in eu", || async {
+    eventually("the logout in `us` takes effect in `eu`", || async {
         stolen.clone().visit(&in_eu, "/whoami").await.body == "nobody"
     })
     .await;
@@ -73,7 +73,7 @@ async fn stale_write_in_another_region_does_not_undo_logout() {
     let slow = tokio::spawn(browser.send(&in_eu, "/slow/theme/dark"));
     gate.wait_for_arrival().await;
     assert_eq!(browser.visit(&in_us, "/logout").await.body, "goodbye");
-    eventually("the logout is known in eu", || async {
+    eventually("the logout replicates to `eu`", || async {
         matches!(eu.get("shop", &id).await, Err(Error::Revoked(_)))
     })
     .await;
@@ -107,7 +107,7 @@ async fn concurrent_requests_in_two_regions_preserve_each_others_fields() {
         assert_eq!(response.body, "saved");
     }
     for app in [&in_eu, &in_us] {
-        eventually("both fields are there", || async {
+        eventually("both fields are visible", || async {
             browser.clone().visit(app, "/profile").await.body == "dark tea"
         })
         .await;
@@ -145,7 +145,11 @@ async fn protected_cookies_survive_key_rotation_and_forged_ones_are_ignored() {
         let (new, _) = build_web_app(&client, mode(cookie_keys(&[2])));
         let mut browser = Browser::default();
         browser.visit(&old, "/login/ada").await;
-        assert_eq!(browser.clone().visit(&new, "/whoami").await.body, "nobody", "a key that it never had");
+        assert_eq!(
+            browser.clone().visit(&new, "/whoami").await.body,
+            "nobody",
+            "a cookie protected with an unknown key must be ignored"
+        );
         assert_eq!(browser.visit(&both, "/whoami").await.body, "ada");
         assert_eq!(browser.visit(&new, "/whoami").await.body, "ada");
 
@@ -205,7 +209,7 @@ async fn partially_confirmed_rotation_still_updates_cookie() {
     assert!(second != first && matches!(eu.get("shop", &first).await, Err(Error::Rotated(_))));
     assert_eq!(browser.visit(&in_eu, "/whoami").await.body, "ada");
     assert_eq!(browser.visit(&rotating, "/get/theme").await.body, "dark");
-    assert!(browser.session_id() != second, "a routine rotation");
+    assert!(browser.session_id() != second, "a periodic rotation must change the ID");
     assert_eq!(browser.visit(&in_eu, "/whoami").await.body, "ada");
     assert_eq!(browser.visit(&in_eu, "/get/theme").await.body, "dark");
 }
@@ -227,10 +231,10 @@ async fn step_up_keeps_device_name() {
     }
     let long = "x".repeat(127);
     browser.visit(&app, &format!("/login/ada/{long}%C3%A4{long}")).await;
-    assert_eq!(devices().await, [long], "whole characters");
+    assert_eq!(devices().await, [long], "the name must be truncated at a character boundary");
     browser.visit(&app, "/login/eve").await;
     let eve_sessions = client.list_sessions("shop", "eve").await.unwrap();
-    assert_eq!(eve_sessions[0].device, "", "another principal's name for it is not hers");
+    assert_eq!(eve_sessions[0].device, "", "the device name must not carry over to another principal");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -21,8 +21,8 @@ use crate::retry::{AttemptError, RetryLimits, RetryableRequest, run_with_retries
 use crate::routing::RouteTarget;
 use crate::runtime;
 
-/// The maximum margin, in milliseconds, by which the timeout sent to a node is shorter than the client's own
-/// timeout. The margin lets the node's more informative error arrive before the client gives up.
+/// The maximum amount by which the timeout sent to a node is shorter than the client's own timeout, in
+/// milliseconds. The node then times out first, so the caller gets the node's more informative error.
 const NODE_TIMEOUT_MARGIN_MS_MAX: u128 = 50;
 
 /// A request and the failover state that it keeps between attempts.
@@ -50,7 +50,8 @@ struct PinnedNode {
 }
 
 impl Client {
-    /// Sends a request to the preferred node for `target`, and retries or fails over if that node fails.
+    /// Sends a request to the preferred node for `route_target`, and retries or fails over if that node
+    /// fails.
     pub(crate) async fn send_request(
         &self,
         route_target: RouteTarget,
@@ -118,11 +119,11 @@ impl RetryableRequest for RoutedRequest<'_> {
 }
 
 impl RoutedRequest<'_> {
-    /// Switches to the client's latest routing table. If the table has changed, clears `tried_node_indexes`,
-    /// because node indexes differ between tables.
+    /// Switches this request to the client's latest routing table. If the table has changed, forgets which
+    /// nodes were tried, because node indexes differ between tables.
     ///
-    /// `pinned_node` is not looked up again. If that node's address has changed, it has restarted and cannot
-    /// recognize the retried write.
+    /// A write that must be retried at one specific node keeps that node's old address. A new address would
+    /// not help: it means that the node has restarted, and has forgotten the write's idempotency key.
     fn refresh_routes(&mut self) {
         let newest = self.client.routes();
         if !Arc::ptr_eq(&newest, &self.routes) {
@@ -155,8 +156,9 @@ impl RoutedRequest<'_> {
 }
 
 impl ClientInner {
-    /// Sends the request to `node` once, and updates the node's health. If `required_incarnation` is set, the
-    /// request is not sent if the node has restarted since that incarnation.
+    /// Sends the request to `node` once, and records the outcome in the node's health.
+    /// `required_incarnation`, if set, is the node's restart counter at an earlier attempt. The request is
+    /// not sent if the node has restarted since then.
     async fn attempt_at_node(
         &self,
         node: &NodeConnectionPool,
@@ -231,8 +233,8 @@ fn indicates_unhealthy_node(error: &Error) -> bool {
     matches!(error.reason(), "NOT_READY" | "OVERLOADED" | "STORE_FAILED")
 }
 
-/// Returns true if `changes` modifies no attributes, counters or sets. A login does not count as a change
-/// here, because repeating a login has the same effect and yields the same session ID.
+/// Returns true if `changes` leaves all attributes, counters and sets unchanged. A login in `changes` is
+/// ignored, because a login is safe to repeat: it has the same effect and yields the same session ID.
 fn has_no_content_changes(changes: &Changes) -> bool {
     let Changes { set_attributes, remove_attributes, add_counters, change_sets, .. } = changes;
     set_attributes.is_empty()
@@ -241,10 +243,10 @@ fn has_no_content_changes(changes: &Changes) -> bool {
         && change_sets.is_empty()
 }
 
-/// Returns true if a request may be sent to two nodes concurrently.
+/// Returns true if a request is safe to send to two nodes concurrently (hedging).
 ///
-/// Logins are excluded. If a policy limits the number of sessions per principal, the session from the
-/// duplicate login could cause the first session to be revoked.
+/// A login is not safe, because it could create two sessions. If a policy limits the number of sessions per
+/// user, the second session could cause the first to be revoked.
 fn is_safe_to_hedge(call: &Call) -> bool {
     match call {
         Call::Create(create) => {
@@ -256,10 +258,11 @@ fn is_safe_to_hedge(call: &Call) -> bool {
     }
 }
 
-/// Returns true if a request that may already have been applied can be retried at another node.
+/// Returns true if a request can be retried at another node, even though the first node may already have
+/// applied it.
 ///
-/// Only the node that applied a write knows its idempotency key, so the write itself must be idempotent. A
-/// repeated `Create` with a node-generated ID is harmless, because it creates a separate session.
+/// The request must be harmless to apply twice, because other nodes do not know its idempotency key. A
+/// `Create` with a node-generated ID qualifies: repeating it only leaves an extra, unused session.
 fn is_safe_to_retry_at_another_node(call: &Call) -> bool {
     match call {
         Call::Get(_) | Call::BatchGet(_) | Call::Touch(_) | Call::Revoke(_) | Call::Receipt(_) => true,

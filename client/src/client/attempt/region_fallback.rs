@@ -10,11 +10,11 @@ use crate::error::Error;
 use crate::retry::AttemptError;
 
 impl RoutedRequest<'_> {
-    /// Handles an `error` in which a node reports that it could not look the session up in some regions.
-    /// Resends the request to a healthy node in one of those regions. Returns the original `error` if there
-    /// is no such node, or if that attempt fails with a retryable error.
+    /// Resends the request to another region, after a node failed to find the session because it could not
+    /// reach that region. `error` is that node's response, and lists the regions that it could not reach.
     ///
-    /// This is a single extra attempt, and not a failover: no error that it returns is retried.
+    /// Returns `error` itself if those regions have no healthy node, or if the new attempt fails with a
+    /// retryable error. Only one such attempt is made, so every error from this method is non-retryable.
     pub(super) async fn retry_in_unreached_region(&self, error: Error) -> Result<Reply, AttemptError> {
         let Some(node) = self.find_node_in_unreached_region(&error) else {
             return Err(AttemptError::NonRetryable(error));

@@ -12,8 +12,9 @@ const COOKIE_DOMAIN_BYTES_MAX: usize = 253;
 /// requirements of its prefix.
 const HOST_COOKIE_PREFIX: &str = "__Host-";
 const SECURE_COOKIE_PREFIX: &str = "__Secure-";
-/// The upper limit for `token_bytes_max`. It keeps an encrypted cookie within the 4,096 bytes of RFC 6265,
-/// even with the longest name, path and domain.
+/// The highest allowed value of `CookieConfig::token_bytes_max`, the size limit for the causal token in the
+/// cookie. It keeps an encrypted cookie within the 4,096 bytes of RFC 6265, even with the longest name, path
+/// and domain.
 const CAUSAL_TOKEN_BYTES_MAX: usize = 1_024;
 
 /// The cookie's `SameSite` attribute, which controls whether browsers send it with cross-site requests.
@@ -31,8 +32,8 @@ pub enum SameSite {
 /// How the session ID is protected in the cookie.
 #[derive(Clone, Debug, Default)]
 pub enum CookieMode {
-    /// The cookie contains the plain session ID, which is 256 random bits and cannot be guessed. A forged
-    /// cookie is detected only when a node fails to find its session, so each one costs a request.
+    /// The cookie contains the plain session ID, which is 256 random bits and cannot be guessed. The server
+    /// cannot detect a forged cookie locally, so each forged cookie costs one lookup at a node.
     #[default]
     Plain,
     /// The ID is signed with HMAC-SHA-256, so a forged cookie is detected without contacting a node.

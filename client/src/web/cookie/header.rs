@@ -12,8 +12,8 @@ const COOKIE_VALUE_BYTES_MAX: usize = 4_096;
 /// The maximum number of session cookies to decode per request. A request can have several, because other
 /// paths and domains can set cookies with the same name.
 const DECODED_COOKIES_PER_REQUEST_MAX: usize = 16;
-/// The maximum number of session cookies to look up per request. The limit is low because each lookup may
-/// send a read to a node.
+/// The maximum number of session cookies per request whose sessions are looked up. The limit is low because
+/// each lookup may send a read to a node.
 const COOKIE_LOOKUPS_PER_REQUEST_MAX: usize = 4;
 
 /// A well-formed session cookie from a request.

@@ -10,7 +10,8 @@ use crate::model::{CausalToken, SessionId};
 
 /// The number of random bytes in a node-generated session ID, before base64url encoding.
 const SESSION_ID_BYTES: usize = 32;
-/// The number of random bytes that a rotation appends to the original ID, before base64url encoding.
+/// The number of random bytes in the suffix that a rotation appends to a session's original ID, before
+/// base64url encoding.
 const ROTATION_SECRET_BYTES: usize = 16;
 const ROTATION_SECRET_SEPARATOR: char = '~';
 const CAUSAL_TOKEN_SEPARATOR: char = '.';
@@ -24,9 +25,9 @@ pub(in crate::web) struct CookiePayload {
 }
 
 impl CookiePayload {
-    /// Parses the output of [`Self::encode`], and returns `None` for any other text. A causal token larger
-    /// than `token_bytes_max` is dropped, so the session is then read without waiting for that token's
-    /// writes.
+    /// Parses a cookie value that [`Self::encode`] produced. Returns `None` for any other text. If the causal
+    /// token is larger than `token_bytes_max`, only the session ID is kept. Reads then do not wait for the
+    /// user's earlier writes.
     pub(super) fn parse(text: &str, token_bytes_max: usize) -> Option<Self> {
         let (id, causal_token) = text.split_once(CAUSAL_TOKEN_SEPARATOR).unwrap_or((text, ""));
         let decodes_to_len =

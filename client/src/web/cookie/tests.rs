@@ -152,7 +152,7 @@ fn rejects_malformed_session_ids() {
     assert!(wrong.iter().all(|value| parse_cookie_value(&config, value).is_none()));
     assert!(
         parse_cookie_value(&config, &format!("{SESSION_ID}.{}", "A".repeat(5_000))).is_none(),
-        "too long"
+        "an oversized cookie must be rejected"
     );
 }
 
@@ -168,7 +168,10 @@ fn accepts_old_key_and_reissues_with_newest_key() {
         let first = cookie_value(&before, &payload_with_token(b"t"));
         let parsed = parse_cookie_value(&during, &first).unwrap();
         assert!(parsed.uses_old_key && parsed.payload == payload_with_token(b"t"));
-        assert!(parse_cookie_value(&after, &first).is_none(), "the old key is gone");
+        assert!(
+            parse_cookie_value(&after, &first).is_none(),
+            "a cookie that uses a removed key must be rejected"
+        );
         let second = cookie_value(&during, &parsed.payload);
         assert!(!parse_cookie_value(&after, &second).unwrap().uses_old_key);
     }

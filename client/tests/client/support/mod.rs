@@ -21,5 +21,5 @@ pub(crate) async fn eventually(description: &str, condition: impl Fn() -> bool) 
     };
     tokio::time::timeout(Duration::from_secs(10), waiting)
         .await
-        .unwrap_or_else(|_| panic!("never: {description}"));
+        .unwrap_or_else(|_| panic!("timed out waiting for: {description}"));
 }

@@ -22,7 +22,7 @@ async fn reads_touch_session_despite_clock_skew() {
         let site = start_site_with(|config| config.idle_timeout_ms = Some(10_000)).await;
         let mut browser = browser_with_session(&site, ahead_ms).await;
         browser.visit(&site.app, "/get/theme").await;
-        assert_eq!(site.drain_requests(), ["get"], "{ahead_ms}: it was used just now");
+        assert_eq!(site.drain_requests(), ["get"], "{ahead_ms}: a recently used session must not be touched");
         site.cluster.sessions().backdate_all(5_000);
         browser.visit(&site.app, "/get/theme").await;
         assert_eq!(site.drain_requests(), ["get", "touch"], "{ahead_ms}");

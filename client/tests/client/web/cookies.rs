@@ -16,7 +16,7 @@ async fn default_cookie_has_host_prefix_and_causal_token() {
     let header = response.set_cookie.unwrap();
     assert!(header.starts_with("__Host-session=AAAA"), "{header}");
     assert!(header.ends_with("; HttpOnly; SameSite=Lax; Secure; Path=/"), "{header}");
-    assert!(header.contains(".dA;"), "the fake's token is t: {header}");
+    assert!(header.contains(".dA;"), "the cookie must contain the fake node's token `t`: {header}");
 }
 
 #[tokio::test]
@@ -81,7 +81,7 @@ async fn write_renews_persistent_cookie() {
     let mut browser = Browser::default();
     let created = browser.visit(&site.app, "/set/theme/dark").await;
     assert!(created.set_cookie.unwrap().contains("Max-Age=86400"));
-    assert_eq!(browser.cookie_value().len(), 43, "no token");
+    assert_eq!(browser.cookie_value().len(), 43, "the cookie must not contain a token");
     assert!(browser.visit(&site.app, "/set/theme/light").await.set_cookie.is_some());
 }
 

@@ -13,7 +13,7 @@ use crate::support::{Behavior, eventually};
 /// Sends a request and cancels it as soon as the handler has started.
 async fn send_and_cancel(site: &TestSite, browser: &Browser, path: &str) {
     let mut request = Box::pin(browser.send(&site.app, path));
-    assert!(futures::poll!(&mut request).is_pending(), "{path} needs a node");
+    assert!(futures::poll!(&mut request).is_pending(), "{path} must wait for a node");
 }
 
 #[tokio::test]
@@ -23,7 +23,7 @@ async fn logout_completes_after_request_is_canceled() {
         let mut browser = Browser::default();
         browser.visit(&site.app, "/login/ada").await;
         send_and_cancel(&site, &browser, path).await;
-        eventually("the session is ended", || site.cluster.sessions().live_count() == 0).await;
+        eventually("the session is revoked", || site.cluster.sessions().live_count() == 0).await;
         assert_eq!(browser.visit(&site.app, "/whoami").await.body, "nobody");
     }
 }
@@ -47,7 +47,7 @@ async fn started_write_completes_after_request_is_canceled() {
     browser.visit(&site.app, "/login/ada").await;
     site.drain_requests();
     send_and_cancel(&site, &browser, "/blind/theme/dark").await;
-    eventually("it is written", || site.drain_requests().contains(&"update")).await;
+    eventually("the update is sent", || site.drain_requests().contains(&"update")).await;
     assert_eq!(browser.visit(&site.app, "/get/theme").await.body, "dark");
 }
 
@@ -75,10 +75,10 @@ async fn logout_completes_after_connection_closes() {
     site.drain_requests();
     let mut connection = TcpStream::connect(address).await.unwrap();
     connection.write_all(raw_http_request(&browser, "/logout").as_bytes()).await.unwrap();
-    eventually("the logout has begun", || !site.drain_requests().is_empty()).await;
+    eventually("the logout has started", || !site.drain_requests().is_empty()).await;
     drop(connection);
     site.cluster.set_behavior("eu-1", Behavior::Normal);
-    eventually("the session is ended", || site.cluster.sessions().live_count() == 0).await;
+    eventually("the session is revoked", || site.cluster.sessions().live_count() == 0).await;
     server.abort();
 }
 
@@ -95,11 +95,14 @@ async fn half_close_listener_lets_handler_finish_after_client_closes() {
             let browser = logged_in_browser(&site).await;
             let mut connection = TcpStream::connect(address).await.unwrap();
             connection.write_all(raw_http_request(&browser, "/idle").as_bytes()).await.unwrap();
-            assert!(connection.read(&mut [0; 4_096]).await.unwrap() > 0, "the server waits for more");
+            assert!(
+                connection.read(&mut [0; 4_096]).await.unwrap() > 0,
+                "the server must respond to the first request"
+            );
             // The server runs on this thread, so it sees the next request and the connection close together.
             connection.write_all(raw_http_request(&browser, path).as_bytes()).await.unwrap();
             drop(connection);
-            eventually("the session is ended", || site.cluster.sessions().live_count() == 0).await;
+            eventually("the session is revoked", || site.cluster.sessions().live_count() == 0).await;
         }
     }
     let browser = logged_in_browser(&site).await;

@@ -110,7 +110,11 @@ async fn unavailable_session_does_not_hide_or_remove_live_cookie() {
     assert_eq!(visitor.visit(&site, "/whoami").await.body, "ada");
     let response =
         MultiCookieBrowser::with_foreign_cookie(UNKNOWN_SESSION_COOKIE).visit(&site, "/whoami").await;
-    assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE, "nobody can tell");
+    assert_eq!(
+        response.status,
+        StatusCode::SERVICE_UNAVAILABLE,
+        "an unverifiable session must result in a 503"
+    );
     assert!(response.set_cookie.is_none());
 }
 
@@ -148,7 +152,7 @@ async fn revoked_foreign_cookie_blocks_writes_only_temporarily() {
     site.client.revoke("shop", &dead.as_str().into(), "logout").await.unwrap();
     let mut visitor = MultiCookieBrowser::with_foreign_cookie(dead);
     let late = visitor.visit(&site, "/blind/theme/dark").await;
-    assert_eq!(late.status, StatusCode::UNAUTHORIZED, "it may have set out before the logout");
+    assert_eq!(late.status, StatusCode::UNAUTHORIZED, "a write that may predate the logout must be rejected");
     site.cluster.sessions().backdate_all(60_000);
     assert_eq!(visitor.visit(&site, "/blind/theme/dark").await.body, "saved");
     assert_eq!(visitor.visit(&site, "/get/theme").await.body, "dark");
@@ -166,5 +170,5 @@ async fn looks_up_at_most_four_cookies_and_stops_at_first_live_one() {
     visitor.foreign_cookies.insert(0, "of another kind".into());
     visitor.foreign_cookies.insert(0, visitor.foreign_cookies[1].clone());
     assert_eq!(visitor.visit(&site, "/whoami").await.body, "nobody");
-    assert_eq!(site.drain_requests(), ["get"; 4], "each once");
+    assert_eq!(site.drain_requests(), ["get"; 4], "each session must be looked up once");
 }

@@ -21,12 +21,12 @@ async fn login_invalidates_old_id_and_keeps_content() {
     assert_eq!(browser.visit(&site.app, "/get/theme").await.body, "dark");
     assert_eq!(browser.visit(&site.app, "/add/visits").await.body, "2 1");
     assert!(matches!(site.client.get("shop", &before.session_id()).await, Err(Error::Rotated(_))));
-    assert_eq!(site.cluster.sessions().live_count(), 1, "it is the same session");
+    assert_eq!(site.cluster.sessions().live_count(), 1, "login must keep the same session");
     let response = browser.visit(&site.app, "/login/ada").await;
     assert_eq!(
         (response.body.as_str(), site.cluster.sessions().live_count()),
         ("welcome ada", 1),
-        "stepping up, too"
+        "step-up authentication must keep the same session"
     );
 }
 
@@ -84,7 +84,11 @@ async fn request_with_pre_login_id_does_not_overwrite_new_cookie() {
     for response in late.iter().chain([&late_write, &late_logout]) {
         browser.apply_set_cookie(response);
     }
-    assert_eq!(browser.visit(&site.app, "/whoami").await.body, "ada", "signed in once, and still");
+    assert_eq!(
+        browser.visit(&site.app, "/whoami").await.body,
+        "ada",
+        "late responses must not log the user out"
+    );
     assert_eq!(browser.visit(&site.app, "/get/theme").await.body, "dark");
 }
 

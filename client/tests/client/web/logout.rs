@@ -43,7 +43,11 @@ async fn stale_write_does_not_undo_logout() {
     assert_eq!((response.status, response.body.as_str()), (StatusCode::UNAUTHORIZED, ""));
     assert_eq!(response.extensions.get::<NotSaved>(), Some(&NotSaved::Ended));
     assert!(response.removes_cookie());
-    assert_eq!(site.cluster.sessions().live_count(), 0, "neither that session nor another one");
+    assert_eq!(
+        site.cluster.sessions().live_count(),
+        0,
+        "a stale write must not resurrect or create a session"
+    );
     assert!(matches!(site.client.get("shop", &id).await, Err(Error::Revoked(_))));
 }
 
@@ -97,7 +101,11 @@ async fn cache_delays_other_clients_logout_for_reads_but_not_writes() {
     browser.visit(&site.app, "/whoami").await;
     other_client.revoke("shop", &browser.session_id(), "logout").await.unwrap();
     site.drain_requests();
-    assert_eq!(browser.visit(&site.app, "/whoami").await.body, "ada", "for as long as was asked for");
+    assert_eq!(
+        browser.visit(&site.app, "/whoami").await.body,
+        "ada",
+        "the cached session must be served until its TTL expires"
+    );
     assert!(site.drain_requests().is_empty());
     let response = browser.visit(&site.app, "/set/theme/dark").await;
     assert_eq!(response.status, StatusCode::UNAUTHORIZED);
@@ -110,7 +118,7 @@ async fn cache_delays_other_clients_logout_for_reads_but_not_writes() {
     assert_eq!(
         before_logout.clone().visit(&site.app, "/whoami").await.body,
         "nobody",
-        "its own logouts are never late"
+        "the client's own logouts must apply immediately"
     );
 }
 

@@ -35,7 +35,7 @@ async fn rotates_old_id_on_next_request() {
     assert_eq!(site.drain_requests(), ["get"]);
     site.cluster.sessions().backdate_all(ROTATE_AFTER_MS);
     browser.visit(&site.app, "/set/theme/light").await;
-    assert_eq!(site.drain_requests(), ["get", "rotate"], "what is written goes with it");
+    assert_eq!(site.drain_requests(), ["get", "rotate"], "the write must be sent with the rotation");
     assert_eq!(browser.visit(&site.app, "/get/theme").await.body, "light");
 }
 

@@ -93,7 +93,7 @@ async fn concurrent_requests_write_only_changed_fields() {
         Call::Update(update) => Some(update.changes.as_ref().unwrap().set_attributes.len()),
         _ => None,
     });
-    assert_eq!(fields.collect::<Vec<_>>(), [1, 1], "one field each");
+    assert_eq!(fields.collect::<Vec<_>>(), [1, 1], "each update must contain one field");
 }
 
 #[tokio::test]
@@ -134,7 +134,7 @@ async fn failed_save_replaces_response_with_503() {
     let response = slow.await.unwrap();
     assert_eq!((response.status, response.body.as_str()), (StatusCode::SERVICE_UNAVAILABLE, ""));
     assert_eq!(response.extensions.get::<NotSaved>(), Some(&NotSaved::Unwritten));
-    assert!(response.set_cookie.is_none(), "the session is still there");
+    assert!(response.set_cookie.is_none(), "the session cookie must be left unchanged");
 }
 
 #[tokio::test]
@@ -145,7 +145,11 @@ async fn oversized_value_returns_413() {
     for _ in ["a new session", "one that is there"] {
         for path in [format!("/set/theme/{large}"), format!("/saved/theme/{large}")] {
             let response = browser.visit(&site.app, &path).await;
-            assert_eq!(response.status, StatusCode::PAYLOAD_TOO_LARGE, "trying again does not help");
+            assert_eq!(
+                response.status,
+                StatusCode::PAYLOAD_TOO_LARGE,
+                "an oversized write must fail with a non-retryable status"
+            );
             assert!(response.set_cookie.is_none());
             let cause = response.extensions.get::<WebError>();
             assert!(matches!(cause, Some(WebError::Client(Error::LimitExceeded(_)))), "{cause:?}");

@@ -89,7 +89,7 @@ async fn page_that_reads_session_is_marked_private() {
             assert_eq!(header_values(&headers, CACHE_CONTROL), expected, "{set:?}");
             assert_eq!(header_values(&headers, VARY), ["cookie"], "{set:?}");
             for name in ["cdn-cache-control", "surrogate-control", "x-accel-expires"] {
-                assert!(!headers.contains_key(name), "it would overrule the other");
+                assert!(!headers.contains_key(name), "headers that override Cache-Control must be removed");
             }
         }
     }

@@ -1,17 +1,18 @@
-//! Which cluster a command is about.
+//! The arguments that select the cluster that a command runs against.
 
 use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Subcommand};
 
-/// The heading of these arguments in every help.
+/// The `--help` heading under which the cluster selection flags are listed.
 pub const HEADING: &str = "Cluster selection";
 
-/// The folder used when none is named.
+/// The data directory of the local cluster if `--data` is not given.
 const DATA_DEFAULT: &str = "./sojourn-data";
 
-/// Names a cluster. Without any of it: the context in use, else the folder `./sojourn-data`.
+/// The options that select the cluster that a command runs against. If none is given, the command uses the
+/// default saved connection (context), or else the local cluster in `./sojourn-data`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct AccessArgs {
     /// Data directory of a local cluster started with `sojourn up` [default: ./sojourn-data].
@@ -41,27 +42,28 @@ pub struct AccessArgs {
     pub(crate) key: Option<PathBuf>,
 }
 
-/// One way to name a cluster.
+/// The command-line option, or its environment variable, with which the user selected a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Named {
-    /// `--endpoints`.
+    /// The cluster is selected by node addresses, with `--endpoints`.
     Endpoints,
-    /// `--context`.
+    /// The cluster is selected by the name of a saved connection, with `--context`.
     Context,
-    /// `--data`.
+    /// A local cluster is selected by its data directory, with `--data`.
     Data,
 }
 
 impl AccessArgs {
-    /// The folder of the local cluster.
+    /// Returns the local cluster's data directory: the value of `--data`, or `./sojourn-data` by default.
     pub fn data_dir(&self) -> PathBuf {
         self.data.clone().unwrap_or_else(|| PathBuf::from(DATA_DEFAULT))
     }
 
-    /// How the cluster is named: by what was typed, else by the environment; none: not at all.
+    /// Returns which of `--endpoints`, `--context` and `--data` selects the cluster, or `None` if none of
+    /// them does. A command-line flag takes precedence over the environment variables.
     ///
     /// # Errors
-    /// Two ways were typed.
+    /// Fails if more than one of the three flags is on the command line.
     pub fn named(&self, matches: &ArgMatches) -> Result<Option<Named>, String> {
         let ways = [(Named::Endpoints, "endpoints"), (Named::Context, "context"), (Named::Data, "data")];
         let from = |source: ValueSource| {
@@ -73,7 +75,8 @@ impl AccessArgs {
         match (typed.next(), typed.next()) {
             (Some(_), Some(_)) => Err("use only one of --endpoints, --context and --data".to_owned()),
             (Some(way), None) => Ok(Some(way)),
-            // Applications have a variable of this name, too, and no certificates beside it.
+            // Applications also use `SOJOURN_ENDPOINTS`, so the variable selects the cluster only if the CA,
+            // certificate and key are set too.
             (None, _) => Ok(from(ValueSource::EnvVariable).find(|way| {
                 *way != Named::Endpoints || (self.ca.is_some() && self.cert.is_some() && self.key.is_some())
             })),
@@ -81,7 +84,7 @@ impl AccessArgs {
     }
 }
 
-/// What to do with the names of clusters.
+/// The subcommands of `sojourn context`, which manage saved cluster connections.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:

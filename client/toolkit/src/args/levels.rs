@@ -1,8 +1,8 @@
-//! How many replicas a call involves, and when a write is on disk.
+//! The arguments that set a request's consistency level and a write's durability.
 
 use clap::{Args, ValueEnum};
 
-/// How many replicas must have a write.
+/// The consistency level of a write: how many replicas must acknowledge it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
 pub enum Level {
     /// One replica in the local region.
@@ -16,7 +16,7 @@ pub enum Level {
     All,
 }
 
-/// How many replicas a read asks.
+/// The consistency level of a read: how many replicas it queries.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
 pub enum ReadLevel {
     /// One replica in the local region.
@@ -28,7 +28,7 @@ pub enum ReadLevel {
     All,
 }
 
-/// When a write is on disk.
+/// Whether a node syncs a write to disk before or after it responds.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
 pub enum DurabilityLevel {
     /// Respond first, and fsync within the node's sync interval.
@@ -38,7 +38,7 @@ pub enum DurabilityLevel {
     Synced,
 }
 
-/// How a write is kept.
+/// The `--consistency` and `--durability` options of a command that writes.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct WriteArgs {
     /// Replicas that must acknowledge the write [default: from the policy, or local-one].

@@ -5,7 +5,8 @@ use std::time::Duration;
 use clap::Args;
 use sojourn_files::quantity::{parse_bandwidth_bytes_per_second, parse_duration};
 
-/// How many nodes, where, and how far apart.
+/// The options that set a local cluster's regions, the number of nodes in each, and the emulated network
+/// between the regions.
 #[derive(Args, Clone, Debug)]
 pub struct ClusterShape {
     /// Comma-separated region names [default: eu,us,ap, or the existing cluster's regions].
@@ -25,7 +26,8 @@ pub struct ClusterShape {
     pub wan_bandwidth: Option<u64>,
 }
 
-/// Whom a command asks, and about which namespace.
+/// The options that set the region or node that receives a command's requests, the namespace, and the request
+/// timeout.
 #[derive(Args, Debug)]
 pub struct Reach {
     /// Region to send requests to [default: the first that responds].

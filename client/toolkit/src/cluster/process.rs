@@ -22,8 +22,8 @@ pub(crate) struct NodeProcess {
     node_name: String,
     log_file: PathBuf,
     child: Option<Child>,
-    /// Whether the process may exit without an error being reported. It is true if the exit was requested, or
-    /// has already been reported once.
+    /// Whether an exit of the process should not be reported as a crash. This is the case if the exit was
+    /// requested, or if the crash has already been reported.
     is_exit_expected: bool,
 }
 

@@ -25,9 +25,9 @@ pub const BASE_PORT_DEFAULT: u16 = 7001;
 /// too large because these nodes share one machine.
 const CACHE_BYTES_PER_NODE: u64 = 256 << 20;
 
-/// The access control rules for a local cluster that enables access control. They give the cluster's only
-/// client every role and an unreachably high rate limit, so that benchmarks measure only the cost of the
-/// checks.
+/// The access control rules that a local cluster uses if access control is enabled. They give the cluster's
+/// only client every role and a rate limit that it never reaches. Benchmarks can then measure the cost of the
+/// checks without any request being denied.
 const ALLOW_ALL_GRANTS_TOML: &str = r#"
 [[grant]]
 client = "client"

@@ -76,7 +76,7 @@ impl Output {
         }
     }
 
-    /// Writes bytes to standard output without escaping, in either format.
+    /// Writes bytes to standard output without escaping control characters, in both text mode and JSON mode.
     pub fn print_unescaped(&self, bytes: &[u8]) {
         let mut out = io::stdout().lock();
         // Ignore errors: a closed pipe (`| head`) is not a failure of this command.

@@ -86,8 +86,8 @@ impl WanLink {
         arrival_order.next_arrival(sent_at, &self.conditions, jitter_factor)
     }
 
-    /// Waits until the time `arrival` has passed and the link is up. Data held by a network partition incurs
-    /// the link's latency again after the partition heals.
+    /// Waits until data that is due at `arrival` may be delivered: that time has passed and the link is up.
+    /// If the link is partitioned, waits until it heals, and then for the link's latency once more.
     pub(crate) async fn wait_for_delivery(&self, arrival: Instant) {
         tokio::time::sleep_until(arrival).await;
         let mut mode = self.mode.subscribe();

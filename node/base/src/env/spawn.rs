@@ -15,8 +15,9 @@ pub trait Spawn: Send + Sync + 'static {
     /// Runs blocking work, such as disk I/O, without stalling other tasks.
     fn blocking(&self, work: Box<dyn FnOnce() + Send>);
 
-    /// Runs a long computation on the current thread, after moving the thread's other tasks elsewhere so that
-    /// they are not blocked. In a simulation, time does not advance while it runs.
+    /// Runs a CPU-intensive computation on the current thread. The thread's other async tasks first move to
+    /// other threads, so that they are not blocked. In a simulation, time does not advance during the
+    /// computation.
     fn run_cpu_bound(&self, work: &mut dyn FnMut()) {
         work();
     }

@@ -3,10 +3,10 @@
 
 use super::{ClusterKey, KeyFingerprint};
 
-/// The keys that hash session IDs and derive token signing keys.
+/// The secret keys that are used to hash session IDs and to derive the signing keys of access tokens.
 ///
-/// The current key is used for new sessions and tokens. Additional keys are accepted for existing ones during
-/// a key rotation.
+/// New sessions and tokens use the current key. During a key rotation, sessions and tokens that use one of
+/// the additional keys are accepted too.
 #[derive(Debug)]
 pub struct IdKeys {
     current_key: ClusterKey,
@@ -15,8 +15,9 @@ pub struct IdKeys {
 }
 
 impl IdKeys {
-    /// Creates the key set and drops duplicate keys. `cluster_key_fingerprint` identifies the cluster key,
-    /// which may be among the given keys.
+    /// Creates the key set from the current key and the `others` that are also accepted, ignoring duplicates.
+    /// `cluster_key_fingerprint` is the fingerprint of the cluster's shared secret, which may itself be one
+    /// of these keys.
     #[must_use]
     pub fn new(
         current_key: ClusterKey,
@@ -36,8 +37,9 @@ impl IdKeys {
         std::iter::once(&self.current_key).chain(&self.additional_keys)
     }
 
-    /// Returns the secrets for [`sojourn_model::session::Key::derive`]: the current key's secret, for new sessions,
-    /// and the secrets of the additional keys.
+    /// Returns the secrets with which [`sojourn_model::session::Key::derive`] hashes session IDs. The first
+    /// element is the current key's secret, which new sessions use. The second lists the secrets of the other
+    /// accepted keys.
     #[must_use]
     pub fn session_secrets(&self) -> ([u8; 32], Vec<[u8; 32]>) {
         (
@@ -46,10 +48,11 @@ impl IdKeys {
         )
     }
 
-    /// Returns the name and the token signing secret of each key. The current key, which signs new tokens,
-    /// comes first.
+    /// Returns a `(key name, secret)` pair for each key, from which the signing keys of access tokens are
+    /// derived. The current key, which signs new tokens, comes first.
     ///
-    /// A key's name is its fingerprint, except that the cluster key has the empty name.
+    /// The name is the key's fingerprint. If the key is the cluster's shared secret (the cluster key), the
+    /// name is empty instead.
     #[must_use]
     pub fn token_secrets(&self) -> Vec<(String, [u8; 32])> {
         let name_and_secret = |key: &ClusterKey| {

@@ -20,8 +20,8 @@ pub(super) fn expires_at_ms(leaf: &[u8]) -> u64 {
     u64::try_from(seconds).unwrap_or_default().saturating_mul(1_000)
 }
 
-/// Verifies the node's certificate as peers would, both as a server at `host` and as a client. Returns a
-/// message for each problem.
+/// Checks that peers would accept this node's certificate, both as the server certificate for `host` and as a
+/// client certificate. Returns a message for each problem.
 pub(super) fn find_certificate_problems(material: &TlsMaterial, host: &str, now: UnixTime) -> Vec<String> {
     let Some((leaf, intermediates)) = material.certificate_chain.split_first() else { return Vec::new() };
     let results = [

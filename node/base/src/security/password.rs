@@ -110,8 +110,8 @@ impl PasswordStore {
         self.0.contains_key(user)
     }
 
-    /// Verifies a user's password. If it is correct, returns a token that is canceled when the password
-    /// changes.
+    /// Verifies a user's password. Returns `None` if it is wrong. Otherwise, returns a cancellation token
+    /// that fires when the user's password changes.
     #[must_use]
     pub fn verify(&self, user: &str, password: &[u8]) -> Option<CancellationToken> {
         let presented_hash = blake3::hash(password);

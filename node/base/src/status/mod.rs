@@ -18,12 +18,12 @@ pub use reason::Reason;
 /// The value of the `domain` field in every `google.rpc.ErrorInfo` that Sojourn returns.
 pub const DOMAIN: &str = "sojourn";
 
-/// The error metadata key that lists the regions that could not be asked whether they have a session, because
-/// they were unreachable.
+/// The error metadata key that lists the regions that were unreachable when the node searched them for a
+/// session.
 pub const UNREACHABLE_REGIONS_KEY: &str = "unasked_regions";
 
-/// The error metadata key that says until when the ID of an expired or revoked session cannot be reused, in
-/// milliseconds since the Unix epoch.
+/// The error metadata key for the earliest time at which the ID of an expired or revoked session may be
+/// reused. The time is in milliseconds since the Unix epoch.
 pub const ID_RESERVED_UNTIL_MS_KEY: &str = "id_taken_until_ms";
 
 /// The error metadata key for the reason that a session was revoked.
@@ -38,7 +38,8 @@ pub(crate) const SESSION_ROTATED_MESSAGE: &str = "the session ID was replaced by
 
 /// The error of a failed request: a reason, a message, metadata and a retry delay.
 ///
-/// It never contains session values or secrets. It contains a session ID only if `with_new_id` added one.
+/// It never contains session values or secrets. It contains a session ID only if `with_new_session_id` added
+/// one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     reason: Reason,
@@ -77,8 +78,8 @@ impl Failure {
         Self::new(Reason::InvalidField, message).with("field", field).with("allowed", allowed)
     }
 
-    /// Returns whether the failure guarantees that the request had no effect. That is true if the request was
-    /// rejected, but not if it timed out, for example.
+    /// Returns whether the failure guarantees that the request had no effect. For example, an invalid
+    /// argument or a failed precondition guarantees that, but a timeout does not.
     #[must_use]
     pub fn changed_nothing(&self) -> bool {
         use Code::{Aborted, AlreadyExists, FailedPrecondition, InvalidArgument, NotFound};
@@ -88,10 +89,11 @@ impl Failure {
         )
     }
 
-    /// Adds the new session ID to a `CONSISTENCY_NOT_REACHED` failure, and returns other failures unchanged.
+    /// Adds the ID of a newly created or rotated session to a `CONSISTENCY_NOT_REACHED` failure. Returns
+    /// other failures unchanged.
     ///
-    /// That failure means that the write was applied but too few replicas confirmed it, so the client needs
-    /// the ID to use or revoke the session.
+    /// That failure means that the write was applied, although too few replicas confirmed it. The client
+    /// therefore needs the ID to use or revoke the session.
     #[must_use]
     pub fn with_new_id(self, session_id: &str) -> Self {
         if self.reason == Reason::ConsistencyNotReached { self.with("session_id", session_id) } else { self }

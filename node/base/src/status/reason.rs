@@ -49,8 +49,8 @@ reasons! {
     UnknownDurability = "UNKNOWN_DURABILITY", InvalidArgument, 0;
     /// A read requested `CONSISTENCY_EACH_QUORUM`, which only writes support. Metadata: `field`, `allowed`.
     ConsistencyNotForReads = "CONSISTENCY_NOT_FOR_READS", InvalidArgument, 0;
-    /// The causal token, which a client passes on to read its own writes, is corrupt or was not created by
-    /// this version of Sojourn.
+    /// The request's causal token (its read-your-writes token) is corrupt, or was not created by this version
+    /// of Sojourn.
     MalformedToken = "MALFORMED_TOKEN", InvalidArgument, 0;
     /// The change feed cursor is corrupt, or was not created by this version of Sojourn.
     MalformedCursor = "MALFORMED_CURSOR", InvalidArgument, 0;
@@ -62,25 +62,29 @@ reasons! {
     AdoptedIdRefused = "ADOPTED_ID_REFUSED", FailedPrecondition, 0;
     /// The session is unknown or has expired in every region.
     ///
-    /// Metadata: `unasked_regions` lists any unreachable regions. It is present only if the request's causal
-    /// token proves that the session is gone even though they could not be asked.
+    /// Normally, all regions must respond before a node returns this reason. If the node has every write in
+    /// the request's causal token, it returns this reason even though some regions are unreachable. The
+    /// `unasked_regions` metadata then lists those regions.
     SessionNotFound = "SESSION_NOT_FOUND", NotFound, 0;
     /// The principal has reached the session limit in the namespace's policy. Metadata: `limit`, `actual`.
     TooManySessions = "TOO_MANY_SESSIONS", FailedPrecondition, 0;
     /// The session was permanently revoked.
     ///
-    /// Metadata: `revoke_reason`. A session that was revoked individually also has `revoked_at_ms` and
-    /// `answered_at_ms`.
+    /// Metadata: `revoke_reason`. If the session was revoked on its own and not by a bulk logout, the
+    /// metadata also has `revoked_at_ms` and `answered_at_ms` (the node's current time).
     SessionRevoked = "SESSION_REVOKED", FailedPrecondition, 0;
-    /// The read requires a login, but the session's login is missing, too weak or too old.
+    /// The read requires a logged-in user, but the session has no login, or its login is too old or has too
+    /// low an assurance level (authentication strength).
     ///
-    /// Metadata: `missing` (`login`, `level` or `age`), `level_min`, `level`, `age_ms`, `age_ms_max`.
+    /// Metadata: `missing` (the unmet requirement: `login`, `level` or `age`), `level_min`, `level`,
+    /// `age_ms`, `age_ms_max`.
     LoginNeeded = "LOGIN_NEEDED", FailedPrecondition, 0;
-    /// A conditional update failed, because an attribute on this replica does not have the value in the
-    /// request's `expected_here` field. Nothing was changed. Metadata: `index` (of the failed condition).
+    /// A compare-and-set update failed, because a session attribute on this replica differs from the value
+    /// that the request expects (its `expected_here` field). Nothing was changed. Metadata: `index` (the
+    /// position of the failed condition).
     NotAsExpected = "NOT_AS_EXPECTED", Aborted, 0;
-    /// A rotation replaced the session ID, and the old ID is no longer accepted. Metadata: `rotated_at_ms`,
-    /// `answered_at_ms`.
+    /// The session was given a new ID (rotated), and the old ID is no longer accepted. Metadata:
+    /// `rotated_at_ms`, `answered_at_ms` (the node's current time).
     SessionRotated = "SESSION_ROTATED", FailedPrecondition, 0;
     /// The session ID was recently rotated. It is still accepted during the grace period, but cannot be
     /// rotated again. Nothing was changed.
@@ -89,29 +93,31 @@ reasons! {
     SessionExists = "SESSION_EXISTS", AlreadyExists, 0;
     /// The idempotency key was already used for a different write to the same session.
     IdempotencyKeyReused = "IDEMPOTENCY_KEY_REUSED", InvalidArgument, 0;
-    /// This replica cannot yet tell whether the session is valid. Either the earlier writes that the
-    /// request's causal token requires did not arrive before the deadline, or the session is unknown here and
-    /// another replica may have it.
+    /// This replica cannot tell yet whether the session is valid. There are two causes:
     ///
-    /// Metadata: `unasked_regions`, the names of any unreachable regions.
+    /// - The request's causal token refers to writes that did not reach this replica before the deadline.
+    /// - This replica does not know the session, but another replica may have it.
+    ///
+    /// Metadata: `unasked_regions` (the names of any unreachable regions).
     NotYet = "NOT_YET", Unavailable, DEFAULT_RETRY_AFTER_MS;
     /// The write was applied on this node, but too few replicas confirmed it in time.
     ///
-    /// Metadata: `applied` (true), `reached`, `missing` (regions with counts), `applied_regions`,
-    /// `pending_regions`, `causal_token` (base64url) and `replica_id`. A create or rotation also has
-    /// `session_id`.
+    /// Metadata: `applied` (always true), `reached` and `missing` (the confirmations received and still
+    /// needed, per region), `applied_regions`, `pending_regions`, `causal_token` (base64url) and
+    /// `replica_id`. If the write created a session or rotated its ID, the metadata also has `session_id`.
     ConsistencyNotReached = "CONSISTENCY_NOT_REACHED", DeadlineExceeded, 0;
-    /// Too few replicas responded to a read in time. Nothing was changed. Metadata: `reached`, `missing`.
+    /// Too few replicas responded to a read in time. Nothing was changed. Metadata: `reached` and `missing`
+    /// (the responses received and still needed, per region).
     ReadConsistencyNotReached = "READ_CONSISTENCY_NOT_REACHED", Unavailable, DEFAULT_RETRY_AFTER_MS;
-    /// This node may be further behind on other regions' logouts than the read allows.
+    /// This node may not have received recent logouts from other regions, and its replication lag exceeds the
+    /// maximum that the read request allows.
     ///
-    /// Metadata: `staleness_ms` (a number or `unknown`), `staleness_ms_max`, `regions` (the lag for each
-    /// region).
+    /// Metadata: `staleness_ms` (the lag, or `unknown`), `staleness_ms_max` (the allowed lag), `regions` (the
+    /// lag for each region).
     RevocationsTooStale = "REVOCATIONS_TOO_STALE", Unavailable, DEFAULT_RETRY_AFTER_MS;
     /// The request's deadline expired. A write may still have been applied.
     TimedOut = "TIMED_OUT", DeadlineExceeded, 0;
-    /// No replica of the session's partition is reachable. Nothing was changed, unless the `applied` metadata
-    /// is `unknown`.
+    /// No replica of the session's partition is reachable and ready to serve the request.
     NoReplica = "NO_REPLICA", Unavailable, DEFAULT_RETRY_AFTER_MS;
     /// This replica has only a part of the session and is fetching the rest.
     SessionIncomplete = "SESSION_INCOMPLETE", Unavailable, DEFAULT_RETRY_AFTER_MS;

@@ -63,12 +63,14 @@ impl Counters {
         self.write_count.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Counts a request that used a session ID that a rotation had invalidated (a replay).
+    /// Counts a replay: a request that used an old session ID after the session had been given a new ID
+    /// (rotated).
     pub fn add_replay(&self) {
         self.replayed_id_count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the number of requests that used a session ID that a rotation had invalidated.
+    /// Returns the number of requests that used an old session ID after the session had been given a new ID
+    /// (rotated).
     #[must_use]
     pub fn replays(&self) -> u64 {
         self.replayed_id_count.load(Ordering::Relaxed)

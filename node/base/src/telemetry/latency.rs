@@ -145,7 +145,7 @@ mod tests {
             durations.add(Method::Get, true, Duration::from_micros(us));
         }
         durations.add(Method::Get, false, Duration::ZERO);
-        let [failed, succeeded] = &durations.snapshots()[..] else { panic!("two have counted") };
+        let [failed, succeeded] = &durations.snapshots()[..] else { panic!("expected two histograms") };
         assert_eq!((failed.counts[0], failed.succeeded), (1, false));
         assert_eq!((succeeded.counts[0], succeeded.counts[1]), (1, 1));
         assert_eq!((succeeded.counts[LATENCY_BUCKET_BOUNDS_US.len()], succeeded.sum_us), (1, 6_000_101));

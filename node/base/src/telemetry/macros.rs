@@ -4,8 +4,8 @@
 //! `sojourn_node` crate. The macros of `tracing` would use the path in the crate that defines the code instead, so
 //! the server crates log through [`info!`](crate::info) and its siblings. The target is computed at compile time.
 
-/// The log target prefix for each crate that `sojourn_node` re-exports as one module. All other crates use
-/// the prefix `sojourn_node`.
+/// Maps a crate name to the prefix of its log targets, which is the module path under which `sojourn_node`
+/// re-exports the crate. Crates that are not listed use the prefix `sojourn_node`.
 const LOG_TARGET_PREFIX_BY_CRATE: [(&str, &str); 5] = [
     ("sojourn_config", "sojourn_node::config"),
     ("sojourn_grpc", "sojourn_node::api"),
@@ -23,8 +23,9 @@ pub struct LogTarget {
 }
 
 impl LogTarget {
-    /// Builds the log target for `module_path` by replacing its crate name with the crate's path in
-    /// `sojourn_node`. Compilation fails if the result does not fit the buffer.
+    /// Builds the log target for `module_path` by replacing the crate name with its public path. For example,
+    /// `sojourn_redis::commands` becomes `sojourn_node::redis::commands`. Compilation fails if the result
+    /// does not fit the buffer.
     #[must_use]
     pub const fn new(module_path: &str) -> Self {
         let path = module_path.as_bytes();
@@ -70,36 +71,36 @@ macro_rules! log_event {
     }};
 }
 
-/// Logs like [`tracing::trace!`], but the log target is the path at which `sojourn_node` re-exports the
-/// calling module.
+/// Logs like [`tracing::trace!`], but uses the calling module's public path, such as
+/// `sojourn_node::replication`, as the log target.
 #[macro_export]
 macro_rules! trace {
     ($($arguments:tt)*) => { $crate::log_event!(trace, $($arguments)*) };
 }
 
-/// Logs like [`tracing::debug!`], but the log target is the path at which `sojourn_node` re-exports the
-/// calling module.
+/// Logs like [`tracing::debug!`], but uses the calling module's public path, such as
+/// `sojourn_node::replication`, as the log target.
 #[macro_export]
 macro_rules! debug {
     ($($arguments:tt)*) => { $crate::log_event!(debug, $($arguments)*) };
 }
 
-/// Logs like [`tracing::info!`], but the log target is the path at which `sojourn_node` re-exports the
-/// calling module.
+/// Logs like [`tracing::info!`], but uses the calling module's public path, such as
+/// `sojourn_node::replication`, as the log target.
 #[macro_export]
 macro_rules! info {
     ($($arguments:tt)*) => { $crate::log_event!(info, $($arguments)*) };
 }
 
-/// Logs like [`tracing::warn!`], but the log target is the path at which `sojourn_node` re-exports the
-/// calling module.
+/// Logs like [`tracing::warn!`], but uses the calling module's public path, such as
+/// `sojourn_node::replication`, as the log target.
 #[macro_export]
 macro_rules! warn {
     ($($arguments:tt)*) => { $crate::log_event!(warn, $($arguments)*) };
 }
 
-/// Logs like [`tracing::error!`], but the log target is the path at which `sojourn_node` re-exports the
-/// calling module.
+/// Logs like [`tracing::error!`], but uses the calling module's public path, such as
+/// `sojourn_node::replication`, as the log target.
 #[macro_export]
 macro_rules! error {
     ($($arguments:tt)*) => { $crate::log_event!(error, $($arguments)*) };

@@ -9,13 +9,14 @@ use parking_lot::Mutex;
 /// resurrected a deleted session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteDiscardReason {
-    /// The key was deleted and may never be written again (logout rule `never`), because its session library
-    /// never reuses an ID.
+    /// The write targeted a deleted key that may never be written again, because its prefix has the setting
+    /// `after_delete = "never"`. That setting is for session libraries that never reuse a session ID.
     KeyNeverReused,
-    /// The connection had read the key, and another client has deleted it since (logout rule
-    /// `if_seen_absent`).
+    /// Another client deleted the key after the writing connection had read it. Such writes are discarded if
+    /// the key's prefix has the setting `after_delete = "if_seen_absent"`.
     DeletedSinceRead,
-    /// A delete from another region arrived while a transaction on keys of several nodes was being committed.
+    /// Another region's delete of the key arrived while the write was being committed as part of a multi-key
+    /// transaction.
     DeletedDuringCommit,
 }
 
@@ -175,14 +176,15 @@ impl RedisCounters {
         *self.connection_counts.lock()
     }
 
-    /// Replaces the list of key prefixes that look like sessions, but have no logout rule to keep a stale
-    /// write from recreating a deleted key.
+    /// Replaces the list of Redis key prefixes that appear to store sessions, but whose keys a late write
+    /// could recreate after a logout. Each prefix is paired with the number of keys created under it.
     pub fn set_prefixes_without_logout_rule(&self, families: Vec<(String, u64)>) {
         *self.prefixes_without_logout_rule.lock() = families;
     }
 
-    /// Returns the key prefixes that look like sessions, but have no logout rule to keep a stale write from
-    /// recreating a deleted key. Each comes with the number of keys created under it.
+    /// Returns the Redis key prefixes that appear to store sessions, but whose keys a late write could
+    /// recreate after a logout, because no `after_delete` rule protects them. Each prefix is paired with the
+    /// number of keys created under it.
     #[must_use]
     pub fn prefixes_without_logout_rule(&self) -> Vec<(String, u64)> {
         self.prefixes_without_logout_rule.lock().clone()

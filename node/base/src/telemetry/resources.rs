@@ -47,10 +47,10 @@ fn cgroup_memory_limit_bytes(cgroups: &str, mount: &Path) -> Option<u64> {
     cgroups.lines().filter_map(limit_of).min()
 }
 
-/// Returns the size of the session record cache for a process that should use about `process_bytes` in total.
+/// Returns how many bytes the session cache may use if the whole process should use about `process_bytes`.
 ///
-/// The remainder is for the replication log, the database, the responses that are kept to recognize retries,
-/// and heap fragmentation, which grows with the cache.
+/// The rest is left for the replication log, the database, the responses that are saved to deduplicate
+/// retried writes, and heap fragmentation, which grows with the cache.
 pub fn record_cache_bytes_for_budget(process_bytes: usize) -> usize {
     process_bytes - (process_bytes / 2).min((128 << 20) + process_bytes / 4)
 }

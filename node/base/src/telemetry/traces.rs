@@ -42,8 +42,8 @@ pub type TraceParent = Arc<str>;
 /// Decides which requests are traced, and creates their spans.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TraceSampler {
-    /// The fraction of requests without a trace context that start a new trace. `None` if no collector is
-    /// configured.
+    /// The probability that a request without a `traceparent` header starts a new trace. `None` if tracing is
+    /// disabled, because no collector is configured.
     sample_ratio: Option<f64>,
 }
 
@@ -81,7 +81,8 @@ pub fn child_span(name: &'static str) -> Span {
     }
 }
 
-/// Creates the span for applying a replicated write, as part of the trace of the request that made the write.
+/// Creates a span for applying a write that another node replicated to this node. The span joins the trace of
+/// the original client request, which `writer` identifies.
 #[must_use]
 pub fn replicated_write_span(writer: &TraceParent) -> Span {
     let span =

@@ -40,8 +40,9 @@ pub trait AdmissionPolicy: Send + Sync + 'static {
         None
     }
 
-    /// Returns a future that completes when `caller` loses access: a node is removed from the cluster, or a
-    /// client loses all of its permissions. The transport then closes the caller's connections.
+    /// Returns a future that completes when `caller` loses access to this node, so that the transport can
+    /// close its connections. A node loses access when it is removed from the cluster, and a client when it
+    /// loses all of its permissions.
     fn removed(&self, caller: &PeerIdentity) -> BoxFuture<'static, ()>;
 }
 

@@ -20,8 +20,9 @@ pub struct ClientBufferBudget {
 
 #[derive(Default)]
 struct BufferUsageLedger {
-    /// For each connection that uses more than its free allowance: the excess in bytes, and the token that
-    /// closes the connection. The key is the connection's account ID.
+    /// The connections whose buffer memory exceeds their free allowance, which is the amount that does not
+    /// count toward the shared budget. Maps each connection's account ID to its excess bytes and the token
+    /// that closes it.
     usage_by_account: BTreeMap<u64, (usize, CancellationToken)>,
     total_metered_bytes: usize,
     eviction_count: u64,
@@ -46,7 +47,7 @@ pub struct BufferCharge {
 }
 
 impl ClientBufferBudget {
-    /// Creates a budget of `bytes_max` bytes for the buffers of all clients.
+    /// Creates a memory budget of `total_bytes_max` bytes for the buffers of all clients.
     pub fn new(total_bytes_max: usize) -> Arc<Self> {
         Arc::new(Self { total_bytes_max, next_account_id: AtomicU64::new(0), usage_ledger: Mutex::default() })
     }
@@ -65,8 +66,8 @@ impl ClientBufferBudget {
         }))
     }
 
-    /// Records a connection's current memory usage. While a limit is exceeded, closes the connection that
-    /// uses the most memory.
+    /// Records a connection's current buffer memory usage. Closes that connection if it uses more than half
+    /// of the budget. Then closes the connections that use the most memory, until the total fits the budget.
     fn update_usage(&self, account: &BufferAccountState) {
         let mut ledger = self.usage_ledger.lock();
         ledger.remove_account(account.id);
@@ -169,7 +170,11 @@ mod tests {
         charges[2].resize(21);
         assert_eq!(evicted(), [true, false, false, false]);
         charges.push(accounts[1].charge(11));
-        assert_eq!(evicted(), [true, true, false, false], "one account may use half");
+        assert_eq!(
+            evicted(),
+            [true, true, false, false],
+            "an account over half of the budget must be evicted"
+        );
         drop(charges);
         assert_eq!(buffers.usage_ledger.lock().total_metered_bytes, 0);
     }

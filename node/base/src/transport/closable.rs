@@ -10,7 +10,8 @@ use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 /// An I/O stream that fails with `ConnectionAborted` once a given future completes.
 pub(super) struct ClosableStream<S, T = ()> {
     stream: S,
-    /// The future that closes the stream. `None` once it has completed.
+    /// The future whose completion closes the stream. `None` once it has completed, which means that the
+    /// stream is closed.
     close_signal: Option<BoxFuture<'static, ()>>,
     /// A value that is dropped together with the stream, such as the permit that counts the connection toward
     /// a limit.
@@ -27,12 +28,12 @@ impl<S, T> ClosableStream<S, T> {
         if self.close_signal.is_some() { Ok(()) } else { Err(io::ErrorKind::ConnectionAborted.into()) }
     }
 
-    /// Returns the write result `written`, unless the write is blocked and the stream was told to close,
-    /// which returns an error.
+    /// Fails a blocked write with `ConnectionAborted` if the close signal has fired. Otherwise, returns
+    /// `written` unchanged.
     ///
-    /// A write that makes progress needs no check, because HTTP/2 always has a read pending, and reads check
-    /// the close signal. A blocked write does, because a peer that stops reading could otherwise keep the
-    /// connection open.
+    /// Without this check, a peer that stops reading could keep the connection open. Writes that make
+    /// progress need no check, because HTTP/2 always has a read pending, and every read checks the close
+    /// signal.
     fn check_open_if_write_blocked<R>(
         &mut self,
         cx: &mut Context<'_>,

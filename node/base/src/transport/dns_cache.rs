@@ -27,7 +27,8 @@ pub(super) struct DnsCache {
 
 struct DnsCacheEntry {
     resolved_address: String,
-    /// The monotonic time before which the name is not resolved again.
+    /// The monotonic time at which a failed DNS query for this host name may be retried. Until then, the
+    /// cached address is used.
     retry_dns_at: Duration,
 }
 

@@ -31,8 +31,8 @@ pub struct TransportLimits {
     pub stream_window_bytes: u32,
     /// The HTTP/2 flow-control window of one connection, in bytes.
     pub connection_window_bytes: u32,
-    /// Maximum number of streams on one connection that the caller has reset but the node has not yet
-    /// accepted. This limit protects against HTTP/2 rapid reset attacks.
+    /// Maximum number of HTTP/2 streams on one connection that the caller has canceled (reset) before the
+    /// node has accepted them. This limit protects against rapid reset attacks.
     pub pending_resets_max: usize,
     /// Interval between keepalive pings, in milliseconds.
     pub keepalive_interval_ms: u64,

@@ -40,8 +40,8 @@ struct RequestBufferUsage {
 }
 
 impl StreamBufferMeter {
-    /// Creates a meter for `request`, and stores it in the request's extensions. Wraps the request body so
-    /// that it reports its message sizes to the meter.
+    /// Creates a meter that tracks the buffer memory of `request`, and stores the meter in the request's
+    /// extensions. Also wraps the request body, so that the body reports its message sizes to the meter.
     pub(super) fn attach_to_request(buffer_account: BufferAccount, request: &mut Request<Body>) -> Arc<Self> {
         let request_usage = Mutex::new(RequestBufferUsage {
             largest_message_charge: buffer_account.charge(0),
@@ -58,8 +58,9 @@ impl StreamBufferMeter {
         meter
     }
 
-    /// Counts the most recently decoded message toward the connection's memory usage until the returned guard
-    /// is dropped. Keep the guard for as long as queued requests reference that message's buffer.
+    /// Counts the size of the most recently received request message toward the connection's memory usage,
+    /// until the returned guard is dropped. Keep the guard while queued requests still point into that
+    /// message's buffer.
     pub fn charge_latest_message(&self) -> BufferCharge {
         self.buffer_account.charge(self.request_usage.lock().latest_message_bytes)
     }
@@ -96,7 +97,8 @@ struct MessageBoundaryTracker {
 }
 
 impl MessageBoundaryTracker {
-    /// Consumes `data`, and returns the size of the largest message that it completes, if any.
+    /// Advances over `data`, the next bytes of the gRPC stream. Returns the size of the largest message that
+    /// ends within `data`, or `None` if no message ends there.
     fn consume_bytes(&mut self, mut data: &[u8]) -> Option<usize> {
         let mut largest = None;
         while let [byte, ..] = data {
@@ -159,7 +161,8 @@ impl HttpBody for MeteredRequestBody {
 
 struct MeteredResponseBody {
     body: Body,
-    /// The first frame, if `StreamBufferMeter::meter_response` has already polled it.
+    /// The first frame of the response body, if `StreamBufferMeter::track_response_memory` has polled it in
+    /// advance and it has not been sent yet.
     prefetched_frame: Option<NextFrame>,
     buffer_account: BufferAccount,
     largest_frame_charge: Option<Arc<BufferCharge>>,

@@ -51,10 +51,10 @@ impl Listener for SharedListener {
     }
 }
 
-/// Serves `routes` until `work` completes, and returns the result of `work`.
+/// Serves `routes` until the future `work` completes, and returns its output.
 ///
-/// In-flight requests may then finish in the background. Their connections are closed afterward instead of
-/// being reused, because they were accepted without the checks of an [`AdmissionPolicy`].
+/// Requests that are still in flight may finish in the background. Their connections are then closed, because
+/// no [`AdmissionPolicy`] checked them when they were accepted.
 pub async fn serve_while<T>(
     listener: &SharedListener,
     tls: NodeTls,

@@ -29,8 +29,8 @@ pub struct LruConnectionSlots {
 /// evicted.
 pub struct ConnectionSlot {
     slots: Arc<LruConnectionSlots>,
-    /// The slot's key in `LruConnectionSlots::eviction_tokens_by_activity`. It changes only while that map is
-    /// locked.
+    /// The sequence number of this connection's last activity, which is its key in
+    /// `LruConnectionSlots::eviction_tokens_in_lru_order`. It changes only while that map is locked.
     last_activity_seq: AtomicU64,
     /// A token that is canceled when a newer connection takes this slot. The slot's owner must then close its
     /// connection.

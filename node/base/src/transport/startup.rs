@@ -12,8 +12,8 @@ use super::rejection::reject_request;
 use crate::env::Spawn;
 use crate::status::{Failure, Reason};
 
-/// Returns the routes for a node that has not yet joined or rejoined its cluster. They serve `node_routes`,
-/// and reject every other request as not ready.
+/// Returns the gRPC routes to serve while this node is still joining its cluster. Requests that match
+/// `node_routes` are handled normally, and all others fail with `NOT_READY`.
 #[must_use]
 pub fn startup_routes(node_routes: Routes, spawn: Arc<dyn Spawn>) -> Routes {
     let reject_as_not_ready = tower::service_fn(move |request: Request<_>| {

@@ -12,7 +12,8 @@ pub(crate) fn encode_session_with_key(live: LiveSession, key: &Key) -> pb::Sessi
     pb::Session { feed_key: Bytes::copy_from_slice(&key.0), ..encode_session(live) }
 }
 
-/// Encodes a valid session as protobuf, leaving empty the `feed_key` that identifies it in the change feed.
+/// Converts a live session to its protobuf message. The message's `feed_key` field, which identifies the
+/// session in the change feed, is left empty.
 pub(crate) fn encode_session(session: LiveSession) -> pb::Session {
     let attributes =
         session.attributes.into_iter().map(|(name, attribute_value)| (name, encode_value(attribute_value)));

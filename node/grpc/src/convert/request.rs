@@ -22,8 +22,8 @@ pub(crate) enum DecodedRequest {
     BatchRead(BatchRead),
 }
 
-/// Returns a request's method and namespace. The namespace is moved out of the message, so that a `Permit`
-/// can borrow the namespace while decoding consumes the message.
+/// Returns a request's RPC method and namespace, and leaves the request's namespace field empty. Moving the
+/// namespace out lets the caller keep borrowing it for authorization after decoding has consumed the request.
 pub(crate) fn take_method_and_namespace(call: &mut Call) -> (Method, String) {
     let (method, namespace) = match call {
         Call::Get(request) => (method_for_read(request), &mut request.namespace),
@@ -103,14 +103,14 @@ pub(crate) fn decode_request(call: Call, source: RequestSource) -> DecodedReques
     DecodedRequest::SingleSession(SessionRequest { source, session_id, operation })
 }
 
-/// Returns the method under which a `Get` request is authorized. A read that extends the session's idle
-/// deadline counts as a write, so it needs the same grant as `Touch`.
+/// Returns the RPC method whose access rules apply to a `Get` request. That is `Touch` if the read also
+/// extends the session's idle timeout, which is a write, and `Get` otherwise.
 fn method_for_read(get: &pb::GetRequest) -> Method {
     if get.options.as_ref().is_some_and(|options| options.touch) { Method::Touch } else { Method::Get }
 }
 
-/// Returns `Some(true)` if the changes log a principal in, `Some(false)` if they log it out, and `None` if
-/// they leave the login unchanged.
+/// Returns `Some(true)` if `changes` log a user in to the session, `Some(false)` if they log the user out,
+/// and `None` if they leave the login unchanged.
 fn new_logged_in_state(changes: Option<&pb::Changes>) -> Option<bool> {
     Some(!changes?.set_auth.as_ref()?.principal.is_empty())
 }

@@ -23,7 +23,8 @@ pub(crate) fn encode_reply(response: SessionResponse) -> Reply {
     )
 }
 
-/// Passes a read result to `on_read` without encoding it. Any other response is encoded and passed to
+/// Passes a session response to one of two callbacks, and returns that callback's result. The result of a
+/// read goes to `on_read` unchanged. Any other response is converted to a protobuf reply and goes to
 /// `on_reply`.
 pub(crate) fn encode_reply_unless_read<R, T>(
     SessionResponse { outcome, session_key, replica_id, new_session_id }: SessionResponse<R>,

@@ -126,7 +126,7 @@ fn forwarded_request_equals_original() {
         let mut received = call.clone();
         let (_, namespace) = take_method_and_namespace(&mut received);
         let DecodedRequest::SingleSession(decoded) = decode_request(received, RequestSource::Client) else {
-            panic!("a batch")
+            panic!("expected a batch")
         };
         let Ok(operation) = &decoded.operation else { panic!("malformed: {call:?}") };
         assert_eq!(encode::encode_request(&namespace, &decoded.session_id, operation), call);

@@ -12,7 +12,8 @@ use sojourn_model::session::{AuthBlock, Name, Value, ValueKind, VersionVector};
 use sojourn_proto::session::v1 as pb;
 use sojourn_service::coordinator::SessionChanges;
 
-/// The maximum number of preconditions (`expected_here`) in one update.
+/// The maximum number of preconditions in one conditional update. The request lists them in its
+/// `expected_here` field.
 const PRECONDITIONS_PER_UPDATE_MAX: usize = 64;
 
 /// Decodes and validates the session changes in a request.

@@ -132,8 +132,8 @@ fn encode_policy(policy: &Policy) -> pb::Policy {
     }
 }
 
-/// Converts a consistency or durability level from its protobuf enum value to its number in a policy. A
-/// negative value becomes 0, which policy validation rejects.
+/// Converts a consistency or durability level from its protobuf enum value to the unsigned number that a
+/// policy stores. A negative value becomes 0, which policy validation rejects.
 fn proto_enum_to_policy_value(number: i32) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }

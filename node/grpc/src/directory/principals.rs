@@ -72,8 +72,8 @@ impl RequestHandler {
         Ok(pb::ReceiptResponse { receipt: Some(convert::encode_receipt(receipt)) })
     }
 
-    /// Returns the key of the session that a logout of all the principal's sessions must leave valid. Fails
-    /// unless `id` is the ID of one of the principal's live sessions.
+    /// Returns the storage key of the session `id`, which the caller wants to keep while the user's other
+    /// sessions are logged out. Fails unless `id` belongs to a live session of that user.
     async fn resolve_session_to_keep(
         &self,
         permit: &Permit<'_>,

@@ -20,7 +20,7 @@ const CHUNK_TARGET_BYTES: usize = 512 * 1024;
 /// The maximum number of records in one export message.
 const CHUNK_RECORDS_MAX: usize = 1_024;
 
-/// The number of records that are read from the engine in one batch.
+/// The number of records that an export reads from the storage engine in one batch.
 const RECORDS_PER_SCAN_BATCH: usize = 64;
 
 /// Exports one namespace's records from one partition. Records are read only when the client is ready for the
@@ -126,8 +126,8 @@ impl PartitionExporter {
         Ok(Some(chunk))
     }
 
-    /// Adds a record to `chunk` if it belongs to the namespace. A session that is no longer valid is skipped,
-    /// or exported as a tombstone if the request asked for tombstones.
+    /// Adds a record to `chunk` if it belongs to the namespace being exported. A revoked or expired session
+    /// is skipped, or exported as a tombstone if the export request asked for tombstones.
     async fn add_record_to_chunk(
         &self,
         chunk: &mut pb::ExportChunk,

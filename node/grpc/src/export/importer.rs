@@ -14,8 +14,8 @@ use super::tag::RecordAuthenticator;
 /// The maximum number of records in one import request.
 const RECORDS_PER_IMPORT_REQUEST_MAX: usize = 1_024;
 
-/// The instance IDs of the exporting and the importing cluster. They are equal only if records are imported
-/// into the cluster that exported them.
+/// Identifies the cluster that exported the records and the cluster that imports them. The two IDs are equal
+/// only if a cluster imports its own export.
 struct ClusterInstanceIds {
     exporting_cluster: [u8; 16],
     importing_cluster: [u8; 16],
@@ -110,8 +110,9 @@ impl RequestHandler {
         Ok(())
     }
 
-    /// Counts an imported record in `response` as merged, unchanged, expired or ended. It counts as ended if
-    /// it is revoked, for example by a global logout or a namespace logout in this cluster.
+    /// Increments the counter in `response` that describes an imported record's outcome: `merged`,
+    /// `unchanged`, `expired` or `ended`. `ended` means that the session is revoked, for example because its
+    /// user has logged out of all sessions in this cluster.
     async fn count_merged_record(
         &self,
         key: Key,
@@ -137,11 +138,11 @@ impl RequestHandler {
         Ok(())
     }
 
-    /// Verifies a record's authentication tag and namespace, and decodes it. Returns `None` if the record is
-    /// invalid.
+    /// Verifies an imported record's authentication tag and namespace, and decodes it. Returns `None` if the
+    /// record is invalid.
     ///
-    /// If the record comes from another cluster, the node identities in its write IDs are remapped, so that
-    /// they cannot collide with those of this cluster.
+    /// Each write in a record carries the ID of the node that accepted it. If the record comes from another
+    /// cluster, those node IDs are replaced, so that they cannot collide with this cluster's.
     fn verify_and_decode_record(
         &self,
         authenticator: &RecordAuthenticator,

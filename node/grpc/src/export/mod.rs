@@ -38,7 +38,7 @@ pub(super) struct ExportServiceImpl {
 }
 
 impl ExportServiceImpl {
-    /// Creates the service. Export streams end when `stopping` is canceled.
+    /// Creates the service. Export streams end when `shutdown_token` is canceled.
     #[must_use]
     pub(super) fn new(handler: Arc<RequestHandler>, shutdown_token: CancellationToken) -> Self {
         let record_authenticator = Arc::new(RecordAuthenticator::new(&handler.cluster_secret));

@@ -7,9 +7,9 @@ const TAG_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 export tag v1";
 const FINGERPRINT_DERIVATION_CONTEXT: &str = "sojourn 2026-11 session secret fingerprint v1";
 const INSTANCE_ID_DERIVATION_CONTEXT: &str = "sojourn 2026-11 cluster lineage v1";
 
-/// Returns an ID for this instance of the cluster, which export messages call `lineage`. It changes when the
-/// cluster is bootstrapped again, even with the same cluster ID. Returns `None` until the membership is
-/// known.
+/// Returns an ID that distinguishes this cluster from all others, even from an earlier cluster that had the
+/// same cluster ID. Exports store it in their `lineage` field. Returns `None` until this node knows the
+/// cluster membership.
 pub(super) fn cluster_instance_id(membership: &Membership) -> Option<[u8; 16]> {
     // Replica 1 is the bootstrap node. Its store ID distinguishes one bootstrap from another.
     let bootstrap_node = membership.nodes.get(&ReplicaId(1))?;
@@ -21,8 +21,8 @@ pub(super) fn cluster_instance_id(membership: &Membership) -> Option<[u8; 16]> {
 /// Computes the authentication tags of exported records, with a secret that is derived from the cluster key.
 pub(super) struct RecordAuthenticator {
     mac_key: [u8; 32],
-    /// A fingerprint of the cluster key, with which an import detects an export from a cluster that has a
-    /// different key.
+    /// A fingerprint of the cluster key. An import compares it with the export's fingerprint, and rejects
+    /// records from a cluster that has a different key.
     pub(super) cluster_key_fingerprint: [u8; 16],
 }
 
@@ -37,8 +37,8 @@ impl RecordAuthenticator {
         }
     }
 
-    /// Computes a record's authentication tag. A tag cannot be forged without the cluster key, so a client
-    /// cannot import records with fabricated write IDs.
+    /// Computes the message authentication code (MAC) of an exported record. Forging it requires the cluster
+    /// key, so a client cannot import records that it has fabricated or altered.
     pub(super) fn compute_tag(&self, lineage: &[u8; 16], key: &Key, state: &[u8]) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.mac_key);
         hasher.update(lineage).update(&key.0).update(state);

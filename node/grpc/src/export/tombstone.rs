@@ -6,8 +6,9 @@ use sojourn_model::session::hlc::from_wall_ms;
 use sojourn_model::session::{Revocation, Session, SessionState, Stamp};
 use sojourn_service::coordinator::DenialReason;
 
-/// Returns the record to export for a session that is no longer valid. When imported, it invalidates any copy
-/// of the session from an earlier export. Returns `None` if such copies would expire on their own.
+/// Builds the tombstone to export for a revoked or expired session. Importing the tombstone invalidates any
+/// copy of the session that was restored from an earlier export. Returns `None` if no tombstone is needed,
+/// because such copies would expire by themselves.
 pub(super) fn build_tombstone(session: Session, denial: &DenialReason, now_ms: u64) -> Option<Session> {
     let reason = match denial {
         DenialReason::NamespaceRevoked => "namespace_ended",

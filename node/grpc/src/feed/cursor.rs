@@ -17,7 +17,10 @@ use sojourn_service::coordinator::CausalToken;
 
 use crate::status::{Failure, Reason};
 
+/// The cursor format version that contains an expiry position and a version vector.
 const FORMAT_WITHOUT_RETIRED_ORIGINS: u8 = 1;
+/// The cursor format version that also lists the earlier runs of nodes (retired origins) that the version
+/// vector no longer tracks individually.
 const FORMAT_WITH_RETIRED_ORIGINS: u8 = 2;
 
 /// The maximum accepted size of a cursor, in bytes. For comparison, a cursor whose version vector has 1,000
@@ -27,9 +30,10 @@ const CURSOR_BYTES_MAX: usize = 16 * 1024;
 /// A client's position in the change feed of one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct FeedCursor {
-    /// The writes whose events have been delivered to the client.
+    /// Records which writes the client has already received as change feed events.
     pub(super) delivered_writes: ReaderProgress,
-    /// The expiry time and session key up to which expiry events have been delivered to the client.
+    /// The position up to which the client has received session expiry events. These events are ordered by
+    /// expiry time, and then by session key.
     pub(super) expiries_delivered_until: ExpiryFrontier,
 }
 

@@ -15,7 +15,8 @@ use super::request::EventFilter;
 use crate::convert;
 use crate::handler::RequestHandler;
 
-/// The session data that a change feed event needs in addition to its log entry.
+/// The stored state and the user of a session, which are loaded to fill in a change feed event about that
+/// session.
 pub(super) struct EventSessionData {
     /// The session's current record, even if the session has ended.
     pub(super) current_state: Option<Bytes>,
@@ -26,8 +27,8 @@ pub(super) struct EventSessionData {
 }
 
 impl RequestHandler {
-    /// Loads a session's record and principal. For a session that has ended, the principal comes from its
-    /// cached last state.
+    /// Loads the stored state and the user (principal) of a session, to fill in a change feed event. If the
+    /// session has ended, the user is read from a cached copy of its last live state.
     pub(super) async fn load_event_session_data(&self, key: Key) -> EventSessionData {
         // Treat an unreadable record as missing, so that the event is still delivered.
         let current_state = self.coordinator.engine.read(key).await.ok().flatten().map(|record| record.state);
@@ -109,8 +110,8 @@ impl RequestHandler {
         Some(event)
     }
 
-    /// Builds the logout and revocation events for a write to a principal or policy record, omitting those
-    /// that the filter excludes.
+    /// Builds the change feed events for `logouts`: one for each logout of all sessions of a user or
+    /// namespace, and one for each individually revoked session. Omits the events that `filter` excludes.
     pub(super) fn build_logout_events(
         &self,
         filter: &EventFilter,
@@ -144,7 +145,8 @@ impl RequestHandler {
     }
 
     /// Builds a change feed event with only the fields that all event types share. `key` is `None` for an
-    /// event that is not about one session. Returns `None` if `filter` excludes the principal.
+    /// event that is not about one session. Returns `None` if `filter` selects a different user than
+    /// `principal`.
     fn build_base_event(
         &self,
         filter: &EventFilter,

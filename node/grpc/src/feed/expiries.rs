@@ -9,19 +9,21 @@ use sojourn_storage::engine::EngineError;
 
 use crate::handler::RequestHandler;
 
-/// The number of records that are read from the engine in one batch.
+/// The number of records that a scan for expired sessions reads from the storage engine in one batch.
 const RECORDS_PER_SCAN_BATCH: usize = 256;
 
-/// The maximum number of expiries that one scan returns. The rest are left for the next scan.
+/// The maximum number of expired sessions that one scan returns. The rest are left for the next scan.
 const EXPIRIES_PER_SCAN_MAX: usize = 16_384;
 
 /// The result of scanning one partition for expired sessions.
 pub(super) struct ExpiryScanResult {
     /// The expiry time and key of each session that has expired since the previous scan, ordered by time.
     pub(super) expired_sessions: BTreeSet<ExpiryFrontier>,
-    /// The expiry time and session key up to which the scan has found every expired session.
+    /// The position up to which the scan is complete: it has found every session that expired at or before
+    /// this position. Positions are ordered by expiry time, and then by session key.
     pub(super) scanned_until: ExpiryFrontier,
-    /// The earliest time at which another scan can find an expiry, in milliseconds since the Unix epoch.
+    /// The earliest time at which a later scan could find another expired session, in milliseconds since the
+    /// Unix epoch.
     pub(super) next_expiry_at_ms: u64,
 }
 
@@ -50,9 +52,9 @@ impl ExpiryScanResult {
 }
 
 impl RequestHandler {
-    /// Returns the latest time that has passed on every node's clock: the current time minus the maximum
-    /// clock skew. Expiries up to that time can be reported. Returns `None` while this node's clock cannot be
-    /// trusted.
+    /// Returns the time up to which the change feed may report sessions as expired. It is the current time
+    /// minus the maximum clock skew, so it has passed on every node's clock. Returns `None` while this node's
+    /// clock cannot be trusted.
     pub(super) fn latest_reportable_expiry(&self) -> Option<ExpiryFrontier> {
         let now_ms = self.coordinator.engine.trusted_wall_ms().ok()?;
         Some(ExpiryFrontier::end_of(

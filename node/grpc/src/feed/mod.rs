@@ -35,7 +35,7 @@ pub(super) struct FeedServiceImpl {
 }
 
 impl FeedServiceImpl {
-    /// Creates the service. Feed streams end when `stopping` is canceled.
+    /// Creates the service. Change feed streams end when `shutdown_token` is canceled.
     #[must_use]
     pub(super) fn new(handler: Arc<RequestHandler>, shutdown_token: CancellationToken) -> Self {
         let watch_stream_slots = Arc::new(Semaphore::new(handler.coordinator.config.feed_watches_max));

@@ -32,21 +32,23 @@ use crate::status::Failure;
 /// replication log.
 const LOG_TAIL_ENTRIES_PER_BATCH_MAX: usize = 256;
 
-/// A position in expiry order (by time, and then by session key) that precedes every possible expiry.
+/// The starting position for session expiry events, which are ordered by time and then by session key. Every
+/// real expiry sorts after it.
 const EARLIEST_EXPIRY_POSITION: ExpiryFrontier = ExpiryFrontier { ms: 0, key: Key([0; 16]) };
 
-/// A change feed stream's position in one partition, and whether it must catch up from the log there.
+/// The progress of one change feed stream in one partition: which events it has delivered, and whether it has
+/// fallen behind.
 struct PartitionFeedState {
     delivered_writes: ReaderProgress,
     expiries_delivered_until: ExpiryFrontier,
-    /// The earliest time at which a session can expire, in milliseconds since the Unix epoch. Expiry scans
-    /// are skipped until then.
+    /// The earliest time at which a session in this partition can next expire, in milliseconds since the Unix
+    /// epoch. The partition is not scanned for expired sessions before then.
     next_expiry_at_ms: u64,
-    /// Whether the log may contain undelivered entries that following its tail would miss. They must be found
-    /// by searching the log from the stream's version vector.
+    /// Whether the stream may have fallen behind in this partition. If so, reading only new log entries is
+    /// not enough: the stream must search the replication log for older entries that it has not delivered.
     needs_catch_up: bool,
-    /// Whether an entry may have been skipped because it arrived before its predecessors. Once they have
-    /// arrived, the stream searches the log to deliver it.
+    /// Whether the stream may have skipped a log entry that arrived out of order. When the earlier entries
+    /// arrive, the stream searches the log for the skipped entry and delivers it.
     has_out_of_order_entries: bool,
     /// Whether the stream's position in the partition has changed since the client last received a cursor.
     has_unsent_cursor: bool,
@@ -54,14 +56,14 @@ struct PartitionFeedState {
 
 /// A unit of work in the watcher's queue.
 enum WatcherWorkItem {
-    /// An older log entry that the stream read to catch up on a partition.
+    /// An older replication log entry, which the stream read because it had fallen behind in this partition.
     CatchUpEntry(Partition, LogEntry),
-    /// A new entry from the tail of the log.
+    /// An entry that was newly appended to the replication log.
     TailEntry(Arc<LogEntry>),
     /// A session that an expiry scan found to have expired.
     ExpiredSession(Partition, ExpiryFrontier),
-    /// Marks the end of an expiry scan. Every session that expired up to the given position precedes this
-    /// item in the queue.
+    /// Marks the end of a scan for expired sessions. All sessions that expired up to the given position were
+    /// queued before this item, so the client's cursor can advance to that position.
     ExpiryScanCompleted(Partition, ExpiryFrontier),
 }
 
@@ -71,9 +73,9 @@ pub(super) struct FeedWatcher {
     filter: EventFilter,
     partition_states: BTreeMap<Partition, PartitionFeedState>,
     log_tail_position: LogPosition,
-    /// The last observed number of times that a version vector advanced without a log entry, for example when
-    /// records were copied from another replica. If it changes, every partition must be checked for missed
-    /// writes.
+    /// The last value read from the storage engine's counter of changes that bypass the replication log, such
+    /// as records copied from another replica. When the counter changes, the watcher checks every partition
+    /// for writes that it has missed.
     last_out_of_band_vector_change_count: u64,
     work_queue: VecDeque<WatcherWorkItem>,
     pending_events: Vec<pb::WatchEvent>,
@@ -206,8 +208,8 @@ impl FeedWatcher {
         pb::WatchEvents { cursors, events: std::mem::take(&mut self.pending_events) }
     }
 
-    /// Queues the next batch of log entries for this stream. Returns `false` if there is nothing more to
-    /// read.
+    /// Reads the next batch of replication log entries into the work queue. Returns `false` if the stream has
+    /// reached the end of the log.
     async fn queue_log_entries(&mut self) -> bool {
         if let Some(partition) =
             self.partition_states.iter().find_map(|(it, state)| state.needs_catch_up.then_some(*it))
@@ -237,8 +239,9 @@ impl FeedWatcher {
         !self.work_queue.is_empty() || self.partition_states.values().any(|state| state.needs_catch_up)
     }
 
-    /// Skips to the end of the log, and marks every partition as needing to catch up, so that the skipped
-    /// entries are found by version vector instead.
+    /// Recovers after the stream has fallen behind the in-memory part of the replication log. Moves the read
+    /// position to the end of the log, and marks every partition for catch-up, which later finds and delivers
+    /// the skipped entries.
     fn fall_back_to_catch_up(&mut self) {
         self.log_tail_position = self.handler.coordinator.engine.log_end();
         self.partition_states
@@ -246,8 +249,8 @@ impl FeedWatcher {
             .for_each(|state| (state.needs_catch_up, state.has_out_of_order_entries) = (true, true));
     }
 
-    /// Queues the partition's next log entries that the stream has not delivered. Emits a `Missed` event if
-    /// the log no longer contains some of the undelivered entries.
+    /// Reads the next batch of the partition's undelivered entries from the replication log, and queues them.
+    /// If the log no longer contains some of them, emits a `Missed` event to warn the client of the gap.
     async fn catch_up_partition(&mut self, partition: Partition) {
         let Some(state) = self.partition_states.get_mut(&partition) else { return };
         let engine = &self.handler.coordinator.engine;
@@ -377,8 +380,9 @@ impl FeedWatcher {
         }
     }
 
-    /// Makes sure that the expiry of a session is reported, after the session was created or its idle timeout
-    /// changed. If the expiry scans have already passed its expiry time, emits the event immediately.
+    /// Arranges for the client to receive an event when a session expires. Call this after the session was
+    /// created or its idle timeout changed. If the periodic scan for expired sessions has already moved past
+    /// the session's expiry time, emits the event immediately.
     async fn schedule_expiry_event(&mut self, partition: Partition, key: Key, state: &Bytes) {
         let Some(partition_state) = self.partition_states.get_mut(&partition) else { return };
         let Ok(view) = SessionView::open(state, &self.handler.coordinator.decode_limits) else { return };
@@ -401,8 +405,8 @@ impl FeedWatcher {
         self.push_event(event);
     }
 
-    /// Returns whether a session that a scan found expired is still expired. It is not if it has since been
-    /// used again or revoked.
+    /// Checks a session again just before its expiry event is sent. Returns `false` if the session was
+    /// extended or revoked after the scan found it expired.
     fn is_still_expired(
         &mut self,
         partition: Partition,
@@ -497,8 +501,8 @@ impl FeedWatcher {
         self.should_send_cursors = self.partition_states.values().any(|state| state.has_unsent_cursor);
     }
 
-    /// Waits until there is a new log entry, the expiry scan or cursor timer fires, or the membership
-    /// changes.
+    /// Waits until the replication log grows, the cluster membership changes, or it is time to scan for
+    /// expired sessions or to send cursors.
     async fn wait_for_work(&mut self) -> Result<(), Failure> {
         let engine = Arc::clone(&self.handler.coordinator.engine);
         tokio::select! {

@@ -183,7 +183,8 @@ impl Metrics {
         );
     }
 
-    /// Returns an upper bound on the age of the writes that this node is missing.
+    /// Returns this node's replication lag: the maximum age of the writes that it may not have received yet.
+    /// Unreachable regions add to the lag only if more than half of all regions are unreachable.
     #[must_use]
     pub fn catch_up_lag(&self) -> Duration {
         self.handler.replication.replication_lag()

@@ -68,8 +68,8 @@ impl ResponseBatch for EncodedResponseBatch {
     }
 }
 
-/// Appends the `PipelineReply` for a read. The bytes are identical to the encoding of the generated protobuf
-/// type.
+/// Appends a read's response to `out`, as a serialized `PipelineReply`. This hand-written encoder produces
+/// the same bytes as the generated protobuf code.
 ///
 /// The numeric tags in this function and its helpers are the field numbers in `session.proto`.
 fn put_read_reply(

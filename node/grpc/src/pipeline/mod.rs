@@ -37,7 +37,8 @@ pub(super) trait ResponseBatch: Default + Unpin {
     /// The type of the outgoing message that `take_message` returns.
     type Message;
 
-    /// Adds the response to a read that completed from memory. On error, the batch is unchanged.
+    /// Adds to the batch the response for a read request that was served from memory. On error, the batch is
+    /// unchanged.
     fn push_read_response(
         &mut self,
         id: u64,
@@ -62,8 +63,8 @@ pub(super) trait ResponseBatch: Default + Unpin {
     fn take_message(&mut self) -> Option<Self::Message>;
 }
 
-/// A batch that keeps its responses as protobuf structs. It is used for requests that another node has
-/// forwarded.
+/// A batch of responses that are kept as structs instead of being serialized immediately. It is used for
+/// requests that another node has forwarded.
 #[derive(Default)]
 pub(super) struct ProtobufResponseBatch {
     replies: Vec<pb::PipelineReply>,
@@ -103,8 +104,8 @@ pub(super) struct PipelineResponseStream<S, R> {
     shutdown_listener: ShutdownListener,
     /// Tracks the memory that the stream's buffered messages use. `None` on streams between nodes.
     pub(super) memory_meter: Option<Arc<StreamBufferMeter>>,
-    /// Counts the current request message toward the stream's memory usage. All waiting requests from that
-    /// message share this charge, because each of them keeps the whole message in memory.
+    /// A guard that counts the client's latest message toward the stream's memory usage until it is dropped.
+    /// Each in-flight request from that message holds a clone, because it keeps the whole message in memory.
     message_memory_charge: Option<Arc<BufferCharge>>,
     response_batch: R,
 }
@@ -140,8 +141,8 @@ where
         }
     }
 
-    /// If `unstarted_requests` is empty, refills it from the next request message. Returns `false` if it is
-    /// empty and no message is available, or if the stream has ended.
+    /// Refills the queue of unstarted requests from the client's next message, if the queue is empty. Returns
+    /// `true` if the queue already had requests or a message was read.
     fn refill_unstarted_requests(&mut self, cx: &mut Context<'_>) -> Result<bool, Status> {
         if !self.unstarted_requests.is_empty() {
             return Ok(true);
@@ -162,9 +163,9 @@ where
         }
     }
 
-    /// Starts the next request in `unstarted_requests`, and returns its response if it completed immediately.
-    /// Returns `None` if the request must wait, or if it was a read that has already added its response to
-    /// the batch.
+    /// Starts the next queued request, and returns its response if it completed immediately. Returns `None`
+    /// in two cases: the request is still in flight, or it was a read whose response was written directly to
+    /// `response_batch`.
     fn start_next_request(&mut self, cx: &mut Context<'_>) -> Option<pb::PipelineReply> {
         let pb::PipelineCall { id, timeout_ms, call, traceparent } = self.unstarted_requests.pop_front()?;
         let with_id = move |reply| pb::PipelineReply { id, reply: Some(reply) };

@@ -98,8 +98,8 @@ impl Decoder for PipelineCodec {
     type Item = PipelineRequest;
     type Error = Status;
 
-    /// Decodes a request like tonic's decoder, but first splits the message off the buffer without copying
-    /// it. `Bytes` is cheaper to advance field by field than `DecodeBuf`.
+    /// Decodes a protobuf request. Unlike tonic's decoder, this first takes the message out of `buffer` as
+    /// `Bytes`, without copying it, because parsing from `Bytes` is faster than parsing from `DecodeBuf`.
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<PipelineRequest>, Status> {
         let message = buffer.copy_to_bytes(buffer.remaining());
         PipelineRequest::decode(message).map(Some).map_err(|error| Status::internal(error.to_string()))

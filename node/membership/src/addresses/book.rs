@@ -17,8 +17,8 @@ const ANNOUNCEMENT_VERSION_MAX: u64 = u64::MAX / 2;
 /// are committed in Raft.
 const ADDRESS_BYTES_MAX: usize = 255;
 
-/// The address and capabilities that a node reports to its peers each time it starts. Peers pass it on
-/// directly, without waiting for Raft.
+/// The address, cluster key fingerprint and capabilities that a node sends to its peers each time it starts.
+/// Peers relay this announcement to each other directly, without going through Raft.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
     /// The `host:port` address at which the node is reachable.
@@ -55,12 +55,12 @@ impl AddressBook {
         );
     }
 
-    /// Stores an address announcement about `replica` if it is newer than the stored one. Returns whether the
-    /// address book changed.
+    /// Stores the address announcement of the node `replica` if it is newer than the stored one. Returns
+    /// whether the address book changed.
     ///
-    /// If the announcement contradicts this node's own entry, it is not stored. Instead, this node raises the
-    /// version of its own entry, so that the correct entry wins. Such a conflict occurs after a start from an
-    /// old copy of the disk, which reuses version numbers.
+    /// A peer may send an outdated announcement about this node itself with an equal or higher version. That
+    /// happens if this node started from an old copy of its disk, and so reused version numbers. This node
+    /// then keeps its own entry and raises the entry's version, so that peers adopt the correct address.
     pub fn merge_announcement(&mut self, replica: ReplicaId, received: Announcement) -> bool {
         if received.number > ANNOUNCEMENT_VERSION_MAX
             || !(1..=ADDRESS_BYTES_MAX).contains(&received.address.len())
@@ -88,8 +88,8 @@ impl AddressBook {
         is_newer
     }
 
-    /// Records the address of a node that was downgraded to a release that does not announce addresses. The
-    /// address replaces the one that the node announced before the downgrade. Returns whether the address
+    /// Replaces the stored address of a node that was downgraded to an older release. Such a release sends no
+    /// address announcements, so the node's entry would otherwise stay outdated. Returns whether the address
     /// book changed.
     pub fn merge_unversioned_address(&mut self, replica: ReplicaId, address: &str) -> bool {
         let known = self.announcements.get_mut(&replica).filter(|_| self.own != Some(replica));
@@ -201,7 +201,10 @@ mod tests {
         }
         let mut book = new_address_book();
         assert!(book.merge_announcement(PEER_REPLICA, announcement("a:1", 1)));
-        assert!(!book.merge_announcement(PEER_REPLICA, announcement("a:1", 1)), "no news");
+        assert!(
+            !book.merge_announcement(PEER_REPLICA, announcement("a:1", 1)),
+            "an announcement with nothing new must be ignored"
+        );
     }
 
     #[test]
@@ -212,8 +215,14 @@ mod tests {
             (announced_address(&book, LOCAL_REPLICA), book.announcements[&LOCAL_REPLICA].number),
             ("me:1".to_owned(), 8)
         );
-        assert!(!book.merge_announcement(LOCAL_REPLICA, announcement("old:1", 7)), "it was outbid already");
-        assert!(!book.merge_announcement(LOCAL_REPLICA, announcement("me:1", 8)), "it is so");
+        assert!(
+            !book.merge_announcement(LOCAL_REPLICA, announcement("old:1", 7)),
+            "a superseded announcement must be ignored"
+        );
+        assert!(
+            !book.merge_announcement(LOCAL_REPLICA, announcement("me:1", 8)),
+            "a correct announcement must change nothing"
+        );
         book.announce(LOCAL_REPLICA, "new:1", None);
         assert_eq!(book.announcements[&LOCAL_REPLICA], announcement("new:1", 9));
     }
@@ -232,7 +241,7 @@ mod tests {
     fn unversioned_address_of_downgraded_node_overrides_announcement() {
         let mut book = new_address_book();
         book.merge_unversioned_address(PEER_REPLICA, "old:1");
-        assert_eq!(book.iter().count(), 1, "the membership knows it");
+        assert_eq!(book.iter().count(), 1, "an address known from the membership must not add an entry");
         book.merge_announcement(PEER_REPLICA, announcement("a:1", 3));
         book.merge_unversioned_address(PEER_REPLICA, "b:1");
         assert_eq!(

@@ -20,11 +20,11 @@ pub(crate) struct SavedPeerAddresses {
     /// it.
     pub(crate) cluster_exists: bool,
     pub(crate) book: AddressBook,
-    /// The last working IP address for each peer address that contains a DNS name, keyed by that `host:port`
-    /// address.
+    /// The cached DNS results for peers. Maps each `host:port` to the IP address and port at which that peer
+    /// was last reached.
     pub(crate) resolved: BTreeMap<String, String>,
-    /// The addresses of the nodes that this node learned of from incoming requests, before it had joined the
-    /// cluster.
+    /// The peer addresses that this node collected from incoming requests before it joined the cluster. The
+    /// node can join through them.
     pub(crate) callers: BTreeSet<String>,
 }
 

@@ -53,9 +53,9 @@ impl AddressExchange {
         self.peer_disconnected_signal.notify_one();
     }
 
-    /// Returns whether this node has exchanged addresses with `replica`. The exchange includes cluster key
-    /// fingerprints, so the peer's fingerprint is then known, unless the peer runs a release that does not
-    /// send one.
+    /// Returns whether this node has exchanged address books with the peer `replica`. If so, this node also
+    /// knows the fingerprint of the peer's cluster key, unless the peer runs an older release that does not
+    /// send it.
     pub(crate) fn has_exchanged_addresses_with(&self, replica: ReplicaId) -> bool {
         self.contacted_peers.lock().contains(&replica)
     }

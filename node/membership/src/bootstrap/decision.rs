@@ -17,8 +17,8 @@ pub(super) struct ClusterDiscoveryProgress {
     pub(super) cluster_exists: bool,
     /// How long this node has been asking the seed nodes whether a cluster exists.
     pub(super) time_since_discovery_start: Duration,
-    /// How long this node waits for the seed nodes before it bootstraps the cluster without their
-    /// confirmation. With `None`, it never does so.
+    /// How long this node waits for the seed nodes to confirm that no cluster exists. After that time, it
+    /// bootstraps the cluster anyway. `None` means that it waits indefinitely.
     pub(super) bootstrap_anyway_after: Option<Duration>,
 }
 
@@ -35,9 +35,9 @@ pub(super) enum BootstrapDecision {
 
 /// Decides whether this node creates a new cluster, joins an existing one, or keeps waiting.
 ///
-/// Until `bootstrap_anyway_after` has elapsed, the node creates a cluster only if more than half of the other
-/// seed nodes report that none exists. Any two such majorities have a seed node in common. The node does not
-/// count itself, because its empty disk may be the result of data loss.
+/// The node creates a cluster once more than half of the other seed nodes report that none exists, or once
+/// `seed_response_wait_max` has elapsed. A majority is required because any two majorities have a seed node
+/// in common. The node does not count itself, because its empty disk may be the result of data loss.
 pub(super) fn decide_bootstrap(progress: &ClusterDiscoveryProgress) -> BootstrapDecision {
     let ClusterDiscoveryProgress {
         seed_count,

@@ -17,8 +17,8 @@ use tonic::{Code, Request, Response, Status, async_trait};
 use crate::service::{authenticate_node, refusal_to_status};
 use crate::{LocalNode, Refusal};
 
-/// The value of the gRPC status details in an error response from a node that is still starting. The caller
-/// treats that node as unreachable, because it cannot say yet whether a cluster exists.
+/// The gRPC status details that mark an error as coming from a node that is still starting. Such a node
+/// cannot report yet whether a cluster exists, so the caller treats it as unreachable.
 pub(crate) const NODE_STARTING_STATUS_DETAILS: &[u8] = b"starting";
 
 /// Handles membership requests from other nodes until this node has joined or bootstrapped a cluster.
@@ -74,7 +74,8 @@ impl StartupService {
             Some(NewNodeSettings { local_node: local.clone(), may_bootstrap });
     }
 
-    /// Returns the signs of an existing cluster that incoming requests have provided so far.
+    /// Returns the evidence that a cluster already exists, as collected so far from other nodes' requests to
+    /// this node.
     pub(crate) fn cluster_evidence(&self) -> ExistingClusterEvidence {
         self.shared_state.state.lock().cluster_evidence.clone()
     }

@@ -73,18 +73,18 @@ fn next_reconcile_step(input: &ReconcileInput<'_>) -> Option<ReconcileStep> {
     learners.find(|id| is_removed(id) && caught_up_replicas.contains(id)).map(ReconcileStep::RemoveLearner)
 }
 
-/// How long the Raft leader keeps trying to notify an unresponsive node that it was removed. After that, the
-/// node learns of its removal only by asking a member, in the `removal_check` module.
+/// How long the Raft leader keeps trying to tell an unresponsive node that it was removed from the cluster.
+/// After that, the node finds out only when it asks a member itself (see the `removal_check` module).
 const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The removed nodes that have not learned of their removal, each with the monotonic time at which this
-/// leader started notifying it.
+/// The nodes that were removed from the cluster, but have not received the Raft log entry that says so. Maps
+/// each node to the monotonic time at which this leader started waiting for it to receive that entry.
 #[derive(Default)]
 struct PendingRemovalNotices(BTreeMap<ReplicaId, Duration>);
 
 impl PendingRemovalNotices {
-    /// Updates the set of removed nodes that have not learned of their removal. Returns those that the leader
-    /// has been trying to notify for at least `REMOVAL_NOTICE_TIMEOUT`.
+    /// Recomputes which removed nodes have not yet received the Raft log entry for their removal. Returns the
+    /// nodes that the leader has been trying to notify for at least `REMOVED_NODE_NOTIFICATION_TIMEOUT`.
     fn update_and_list_timed_out_nodes(
         &mut self,
         nodes: &BTreeMap<ReplicaId, Node>,

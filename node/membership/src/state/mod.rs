@@ -52,9 +52,9 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
-    /// Reconstructs the cluster state from a `Membership` value. The result treats any rebalancing in
-    /// progress as finished, because `view` lacks the list of nodes from which the previous partition
-    /// assignment was computed.
+    /// Reconstructs the cluster state from the membership snapshot `view`. If a rebalancing is in progress,
+    /// the result treats it as finished, because `view` lacks the data needed to rebuild the old partition
+    /// assignment.
     #[must_use]
     pub fn from_view(view: &Membership) -> Self {
         Self {

@@ -14,9 +14,9 @@ use sojourn_model::session::ReplicaId;
 use super::ClusterState;
 use crate::{Change, ChangeOutcome, NodeState, REPLICA_ID_MAX, Refusal};
 
-/// The number of low bits in the membership's version number (its epoch) that count Raft log entries. The
-/// remaining high bits contain the `RecoveryGeneration`, which changes with each recovery from a lost Raft
-/// majority.
+/// The number of low bits of an epoch (the 64-bit membership version) that count Raft log entries. The high
+/// bits store the `RecoveryGeneration`, which increases whenever the cluster is recovered after losing its
+/// Raft majority.
 const EPOCH_LOG_ENTRY_BITS: u32 = 28;
 
 /// The number of low bits in a `RecoveryGeneration` that contain the replica ID of the node that ran the
@@ -31,8 +31,9 @@ const REPLICA_IDS_SKIPPED_BY_RECOVERY: u16 = 256;
 /// Raft majority. The lost voters may have used the skipped versions without this node's knowledge.
 const LAYOUT_VERSIONS_SKIPPED_BY_RECOVERY: u64 = 1 << 20;
 
-/// Identifies the cluster's latest recovery from a lost Raft majority. It consists of the number of such
-/// recoveries so far, and the replica ID of the node that ran the last one.
+/// A counter that increases whenever an operator recovers the cluster after it has lost its Raft majority. It
+/// combines the number of recoveries so far with the replica ID of the node that ran the last one, as a
+/// tiebreaker.
 ///
 /// A recovery can split the cluster into two groups with different memberships. This happens if the voters
 /// that were declared lost return, or if both sides of a network partition run a recovery. When the groups
@@ -41,8 +42,8 @@ const LAYOUT_VERSIONS_SKIPPED_BY_RECOVERY: u64 = 1 << 20;
 pub struct RecoveryGeneration(u64);
 
 impl RecoveryGeneration {
-    /// Extracts the recovery generation from the high bits of `epoch`, which is the version number of a
-    /// membership.
+    /// Extracts the recovery generation (the counter of recoveries from a lost Raft majority) from the high
+    /// bits of the membership version `epoch`.
     #[must_use]
     pub fn of_epoch(epoch: u64) -> Self {
         Self(epoch >> EPOCH_LOG_ENTRY_BITS)
@@ -57,8 +58,8 @@ impl RecoveryGeneration {
         )
     }
 
-    /// Returns the membership version (epoch) at which this recovery generation starts. It is higher than
-    /// every version from before the recovery.
+    /// Returns the first membership version (epoch) to use after this recovery from a lost Raft majority. It
+    /// is higher than every version from before the recovery.
     fn first_epoch(self) -> u64 {
         self.0 << EPOCH_LOG_ENTRY_BITS
     }

@@ -32,10 +32,10 @@ fn apply_accepted(state: ClusterState, change: Change) -> ClusterState {
 
 fn expect_rejection(state: &ClusterState, change: Change) -> Refusal {
     let (after, outcome) = state.clone().apply(&change);
-    assert_eq!(after, *state, "a refusal changes nothing");
+    assert_eq!(after, *state, "a rejected change must not modify the state");
     match outcome {
         ChangeOutcome::Refused(refusal) => refusal,
-        other => panic!("{change:?} was not refused: {other:?}"),
+        other => panic!("{change:?} was not rejected: {other:?}"),
     }
 }
 
@@ -125,7 +125,7 @@ fn with_active_node(state: ClusterState, id: u16) -> ClusterState {
 /// Completes any rebalancing by reporting every pending node as synced.
 fn finish_rebalancing(mut state: ClusterState) -> ClusterState {
     while let Some(next) = state.layout().next {
-        let unsynced = next.unsynced.first().expect("a change that waits for nobody is over");
+        let unsynced = next.unsynced.first().expect("a pending layout must have an unsynced node");
         state = apply_accepted(state, synced_change(unsynced.0, next.version));
     }
     state
@@ -149,7 +149,7 @@ fn first_layout_serves_immediately() {
 #[test]
 fn a_new_node_serves_once_it_has_synced() {
     let joined = apply_accepted(bootstrapped_state(), Change::Join(candidate("us-1", "us", 2)));
-    assert_eq!(current_and_next_versions(&joined), (1, None), "a joining node is in no layout");
+    assert_eq!(current_and_next_versions(&joined), (1, None), "a joining node must not be in any layout");
     let active = apply_accepted(joined, Change::Activate { replica: ReplicaId(2) });
     assert_eq!(current_and_next_versions(&active), (1, Some(2)));
     let layout = active.layout();
@@ -167,7 +167,7 @@ fn ignores_sync_report_for_older_layout() {
     let changing = with_active_node(bootstrapped_state(), 2);
     assert_eq!(apply_accepted(changing.clone(), synced_change(2, 1)), changing);
     let again = with_active_node(changing.clone(), 3);
-    assert_eq!(current_and_next_versions(&again), (1, Some(3)), "recomputed on the way");
+    assert_eq!(current_and_next_versions(&again), (1, Some(3)), "the pending layout must be recomputed");
     assert_eq!(apply_accepted(again.clone(), synced_change(2, 2)), again);
     assert_eq!(current_and_next_versions(&finish_rebalancing(again.clone())), (3, None));
     let unknown = Refusal::UnknownReplica { replica: ReplicaId(9) };
@@ -224,7 +224,7 @@ fn removed_node_stops_serving_immediately() {
     assert_eq!(
         current_and_next_versions(&removed),
         (version + 1, Some(version + 2)),
-        "clients learn that it is gone"
+        "a removal must bump the layout version for clients"
     );
     assert_eq!(serving_replicas(&finish_rebalancing(removed), owned_partition).len(), 2);
 }
@@ -320,11 +320,11 @@ fn check_serving_replicas(
     for (old, new) in old.partitions.iter().zip(&new.partitions) {
         let surviving: BTreeSet<_> = old.values().flatten().filter(is_member).collect();
         let readers: BTreeSet<_> = new.values().flatten().collect();
-        prop_assert!(readers.iter().all(is_member), "a removed node serves");
+        prop_assert!(readers.iter().all(is_member), "a removed node must not serve reads");
         if !surviving.is_empty() {
             prop_assert!(!readers.is_empty(), "{:?} left a partition without a reader", change);
             let unsynced = readers.difference(&surviving).find(|replica| !reported.contains(**replica));
-            prop_assert_eq!(unsynced, None, "serves without having synced, after {:?}", change);
+            prop_assert_eq!(unsynced, None, "an unsynced node serves reads after {:?}", change);
         }
     }
     Ok(())

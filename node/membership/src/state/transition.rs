@@ -37,15 +37,17 @@ impl ClusterState {
         self.nodes.get(&replica).is_none_or(|node| node.state == NodeState::Removed)
     }
 
-    /// Returns the removed nodes that are still listed in the partition assignment that serves requests
-    /// during rebalancing. The set is empty if no rebalancing is in progress.
+    /// Returns the nodes that were removed from the cluster, but still appear in the old partition
+    /// assignment, which serves requests until the rebalancing finishes. The set is empty if no rebalancing
+    /// is in progress.
     pub(super) fn removed_nodes_in_serving_layout(&self) -> BTreeSet<ReplicaId> {
         let nodes = self.serving.iter().flat_map(|serving| &serving.nodes).map(|node| node.replica);
         nodes.filter(|replica| self.is_removed(*replica)).collect()
     }
 
-    /// Starts or restarts rebalancing, after the set of active nodes has changed or a node that still serves
-    /// partitions was removed. `before` lists the nodes that were active before the change.
+    /// Starts moving partitions to a new assignment of partitions to nodes, or restarts a rebalancing that is
+    /// in progress. This is needed when the set of active nodes changes, or when a node that still serves
+    /// partitions is removed. `before` lists the nodes that were active before that change.
     pub(super) fn begin_rebalancing(&mut self, before: Vec<LayoutNode>) {
         // If rebalancing is already in progress, the same old layout keeps serving, but the sync reports are
         // discarded.

@@ -34,7 +34,7 @@ async fn assert_cluster_converges(machines: &[TestNode]) {
                 .map(id_and_address)
                 .all(|(replica, address)| view.nodes[&replica].address == address)
         };
-        machine.wait_until("aware of all addresses", known).await;
+        machine.wait_until("all addresses are known", known).await;
     }
 }
 

@@ -112,7 +112,7 @@ async fn rejects_raft_request_addressed_to_other_replica() {
             peer.install_snapshot(vote(replica_id)).await,
         ];
         let codes = refused.map(|answer| answer.unwrap_err().code());
-        assert_eq!(codes, [code; 3], "asked for replica {replica_id}");
+        assert_eq!(codes, [code; 3], "requests as replica {replica_id}");
     }
 }
 
@@ -148,7 +148,7 @@ async fn accepts_unknown_replica_only_after_member_confirms_it() {
     let refused = stranger.vote(vote(3)).await.unwrap_err();
     assert!(refused.message().contains("missing field"), "{refused}");
     let refused = client_as(&machine, node_identity("eu-4", "eu")).vote(vote(3)).await.unwrap_err();
-    assert_eq!(refused.code(), Code::Unavailable, "only under the name that was vouched for: {refused}");
+    assert_eq!(refused.code(), Code::Unavailable, "only the confirmed node name must be accepted: {refused}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -173,7 +173,7 @@ async fn rejects_removed_node_under_any_replica_id() {
         assert!(matches!(refused.code(), Code::PermissionDenied | Code::Unavailable), "{refused}");
     }
     let later = removed.vote(call(2, 1 << 50)).await.unwrap_err();
-    assert_eq!(later.code(), Code::Unavailable, "it may belong to what followed a lost majority");
+    assert_eq!(later.code(), Code::Unavailable, "a term that may follow a recovery must return Unavailable");
     let request =
         ProposeRequest { cluster_id: "dev".to_owned(), change: disk::encode_json(&remove).unwrap().into() };
     let refused = removed.propose(request).await.unwrap_err();

@@ -26,7 +26,7 @@ async fn bootstrap_node_without_seeds_waits_only_on_first_start() {
     let stopped = clock.monotonic();
     founder.start().await.unwrap();
     let again = clock.monotonic() - stopped;
-    assert!(again < Duration::from_secs(1), "it has founded already: {again:?}");
+    assert!(again < Duration::from_secs(1), "a restart must skip the bootstrap wait: {again:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -48,7 +48,7 @@ async fn wiped_bootstrap_node_detects_cluster_when_members_contact_it() {
     machines[1].membership().propose(&gone).await.unwrap();
     wiped.start().await.unwrap();
     assert_eq!(wiped.membership().replica_id(), ReplicaId(4));
-    wiped.wait_until("let in as a new node", |view| active_count(view) == 3).await;
+    wiped.wait_until("the wiped node joins as a new node", |view| active_count(view) == 3).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -80,7 +80,7 @@ async fn bootstrap_node_waits_for_majority_of_seeds() {
     let alone = eu.start().await.unwrap_err();
     assert!(matches!(alone, MembershipError::JoinTimedOut { .. }), "{alone}");
     let (one, _) = tokio::join!(eu.start(), us.start());
-    assert!(one.is_err(), "one of two others is no majority");
+    assert!(one.is_err(), "one of two peers must not count as a majority");
     let started = tokio::join!(eu.start(), us.start(), ap.start());
     assert!(matches!(started, (Ok(()), Ok(()), Ok(()))), "{started:?}");
     ap.wait_until("complete", |view| active_count(view) == 3).await;
@@ -96,6 +96,6 @@ async fn only_one_of_two_bootstrap_nodes_creates_cluster() {
     assert!(matches!(started, (Ok(()), Ok(()))), "{started:?}");
     assert_eq!(eu.membership().replica_id(), ReplicaId(1));
     for machine in [&eu, &us] {
-        machine.wait_until("of one cluster", |view| active_count(view) == 2).await;
+        machine.wait_until("both nodes are in the same cluster", |view| active_count(view) == 2).await;
     }
 }

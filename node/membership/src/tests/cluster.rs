@@ -50,7 +50,9 @@ async fn five_nodes_join_and_agree() {
     let ids: BTreeSet<u16> = machines.iter().map(|machine| machine.membership().replica_id().0).collect();
     assert_eq!(ids, BTreeSet::from([1, 2, 3, 4, 5]));
     for machine in &machines {
-        let view = machine.wait_until("as new as the first", |view| view.epoch >= first.epoch).await;
+        let view = machine
+            .wait_until("the node reaches the first node's epoch", |view| view.epoch >= first.epoch)
+            .await;
         assert_eq!((&view.nodes, &view.layout), (&first.nodes, &first.layout));
     }
 }
@@ -91,7 +93,7 @@ async fn elects_new_leader_and_old_leader_rejoins() {
     let rest: Vec<usize> = (0..5).filter(|index| *index != old).collect();
     for index in &rest {
         let newer = |view: &Membership| view.term > term && view.leader.is_some();
-        machines[*index].wait_until("led anew", newer).await;
+        machines[*index].wait_until("a new leader is elected", newer).await;
     }
     let drained = machines[rest[0]].membership().replica_id();
     let drain = Change::SetState { replica: drained, state: NodeState::Draining };
@@ -100,10 +102,10 @@ async fn elects_new_leader_and_old_leader_rejoins() {
     machines[old].local_node.advertise = format!("{id}-moved:7000");
     machines[old].start().await.unwrap();
     let known = |view: &Membership| view.nodes[&drained].state == NodeState::Draining;
-    machines[old].wait_until("up to date", known).await;
+    machines[old].wait_until("the old leader has caught up", known).await;
     let moved =
         |view: &Membership| view.nodes.values().any(|node| node.address == format!("{id}-moved:7000"));
-    machines[rest[2]].wait_until("aware of the new address", moved).await;
+    machines[rest[2]].wait_until("the new address is known", moved).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -119,7 +121,7 @@ async fn all_nodes_restore_membership_from_disk() {
         assert_eq!(
             active_count(&machine.membership().current()),
             5,
-            "the disk knows the cluster before any leader"
+            "membership must be restored from disk before an election"
         );
     }
     for machine in &machines {
@@ -193,7 +195,9 @@ async fn removed_node_stops_and_its_id_is_never_reused() {
     assert!(matches!(stop_reason, MembershipError::Removed { replica } if replica == gone), "{stop_reason}");
     for machine in &machines[..4] {
         machine
-            .wait_until("voting without it", |view| view.voters.len() == 3 && !view.voters.contains(&gone))
+            .wait_until("three other nodes are the voters", |view| {
+                view.voters.len() == 3 && !view.voters.contains(&gone)
+            })
             .await;
     }
     machines[4].stop().await;
@@ -240,7 +244,8 @@ async fn node_with_id_but_no_raft_state_rejoins_with_same_id() {
     disk.sync().unwrap();
     drop(disk);
     machines[2].start().await.unwrap();
-    let view = machines[2].wait_until("told of the cluster", |view| active_count(view) == 3).await;
-    assert_eq!(view.nodes.len(), 3, "it was given the same id");
+    let view =
+        machines[2].wait_until("the node sees all three members", |view| active_count(view) == 3).await;
+    assert_eq!(view.nodes.len(), 3, "the node must be assigned the same replica ID");
     assert_eq!(machines[2].membership().replica_id(), ReplicaId(3));
 }

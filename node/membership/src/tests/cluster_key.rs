@@ -74,7 +74,8 @@ async fn reports_member_with_wrong_key_after_upgrade() {
         machines[index].start().await.unwrap();
     }
     for machine in &machines {
-        let view = machine.wait_until("told all keys", |view| view.keys.len() == 3).await;
+        let view =
+            machine.wait_until("all three key fingerprints are reported", |view| view.keys.len() == 3).await;
         let foreign: Vec<u16> =
             view.nodes.keys().filter(|id| view.key_mismatch(**id).is_some()).map(|id| id.0).collect();
         assert_eq!(foreign, [2]);

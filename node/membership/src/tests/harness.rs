@@ -256,7 +256,7 @@ impl TestNode {
     }
 
     pub(super) fn membership(&self) -> &MembershipHandle {
-        &self.running.as_ref().expect("the machine runs").0
+        &self.running.as_ref().expect("the node must be running").0
     }
 
     pub(super) async fn stop(&mut self) {
@@ -277,8 +277,12 @@ impl TestNode {
         let mut watch = self.membership().watch();
         let seen = tokio::time::timeout(Duration::from_secs(120), watch.wait_for(|view| predicate(view)));
         match seen.await {
-            Ok(view) => view.expect("the membership runs").clone(),
-            Err(_) => panic!("{}: never {what}: {:?}", self.local_node.name, self.membership().current()),
+            Ok(view) => view.expect("the membership task must be running").clone(),
+            Err(_) => panic!(
+                "{}: timed out waiting for '{what}': {:?}",
+                self.local_node.name,
+                self.membership().current()
+            ),
         }
     }
 }

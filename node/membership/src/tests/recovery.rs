@@ -62,11 +62,13 @@ async fn recovers_lost_majority_and_other_survivors_follow() {
         view.leader.is_some() && living.count() == 2 && view.epoch > before.epoch
     };
     for machine in &machines[3..] {
-        machine.wait_until("going on", is_recovered).await;
+        machine.wait_until("the cluster has recovered", is_recovered).await;
     }
     machines[4].membership().propose(&change).await.unwrap();
     machines[3]
-        .wait_until("able to change", |view| view.nodes[&ReplicaId(5)].state == NodeState::Draining)
+        .wait_until("a membership change is committed", |view| {
+            view.nodes[&ReplicaId(5)].state == NodeState::Draining
+        })
         .await;
 
     // Restart the "lost" nodes, which still form a majority of the old voters. They must learn of their
@@ -142,7 +144,7 @@ async fn recovery_counts_voters_whose_removal_was_not_committed() {
     }
     machines[0].stop().await;
     let (_, survivor) = read_survivor(&machines[0]).await;
-    assert_eq!(survivor.other_nodes().len(), 2, "they are asked all the same");
+    assert_eq!(survivor.other_nodes().len(), 2, "voters with an uncommitted removal must still be counted");
     let one = BTreeMap::from([(ReplicaId(2), RecoveryPeerStatus::default())]);
     assert_eq!(
         survivor.check_can_recover(&one, &[]),

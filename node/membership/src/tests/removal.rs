@@ -18,7 +18,7 @@ async fn removed_dead_voter_is_replaced_and_eventually_dropped_from_raft() {
     machines[2].stop().await;
     machines[0].membership().propose(&set_state(3, NodeState::Removed)).await.unwrap();
     machines[0]
-        .wait_until("voting without it", |view| {
+        .wait_until("the removed voter is replaced", |view| {
             view.voters.len() == 3 && !view.voters.contains(&ReplicaId(3))
         })
         .await;
@@ -30,7 +30,7 @@ async fn removed_dead_voter_is_replaced_and_eventually_dropped_from_raft() {
     let is_forgotten = metrics.wait_for(|now| now.membership_config.membership().get_node(&3).is_none());
     tokio::time::timeout(Duration::from_secs(300), is_forgotten)
         .await
-        .expect("it is called for ever")
+        .expect("the removed node must eventually be dropped from Raft")
         .unwrap();
 }
 
@@ -57,7 +57,7 @@ async fn wiped_node_rejoins_under_old_name_after_removal() {
     fresh.start().await.unwrap();
     assert_eq!(fresh.membership().replica_id(), ReplicaId(4));
     let is_in = |view: &Membership| view.voters.contains(&ReplicaId(4)) && view.voters.len() == 3;
-    fresh.wait_until("a voter in its place", is_in).await;
+    fresh.wait_until("the new node replaces the removed voter", is_in).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,7 +77,9 @@ async fn operator_weight_survives_restart_until_config_changes() {
         let epoch = machines[0].membership().current().epoch;
         machines[2].start().await.unwrap();
         machines[0]
-            .wait_until("told that it is back", |view| view.epoch > epoch && weight_is(expected)(view))
+            .wait_until("the restarted node has the expected weight", |view| {
+                view.epoch > epoch && weight_is(expected)(view)
+            })
             .await;
     }
 }

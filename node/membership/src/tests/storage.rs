@@ -57,12 +57,18 @@ async fn reports_disk_failure_from_any_store_operation() {
             |_: &dyn Store| Err::<(), _>(disk::decode_json::<Entry>(b"no entry").unwrap_err());
         disk.run_on_store(work).await.unwrap();
         disk.run_on_store(read_corrupt_value).await.unwrap_err();
-        assert!(disk.wait_for_failure().now_or_never().is_none(), "a damaged value says nothing of others");
+        assert!(
+            disk.wait_for_failure().now_or_never().is_none(),
+            "one corrupt value must not mark the disk as failed"
+        );
         sim.set_failing(true);
         disk.clone().run_on_store(work).await.unwrap_err();
         sim.set_failing(false);
         disk.run_on_store(work).await.unwrap();
-        assert!(disk.wait_for_failure().now_or_never().is_some(), "what failed once is not trusted again");
+        assert!(
+            disk.wait_for_failure().now_or_never().is_some(),
+            "a disk that failed once must stay marked as failed"
+        );
     }
 }
 

@@ -8,8 +8,8 @@ use super::policy::Policy;
 use super::principal::{exempt_session, individually_ended_sessions, logout_ids, principal_name_and_time};
 use crate::session::{Dot, Key, Session};
 
-/// The sessions that one write has ended. The write is to the record of a principal (user) or of a namespace
-/// policy.
+/// The sessions that were ended by one write to a user's record or to a namespace policy, such as a global
+/// logout.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EndedSessions {
     /// The principal whose sessions ended. Empty for a namespace logout, which affects all principals.
@@ -106,7 +106,7 @@ mod tests {
             let listed = Principal::from_records(&record).record_login(&entry(number), 2, &[], NOW_MS);
             assert!(
                 apply_and_find_ended(&mut record, number.into(), listed).is_none(),
-                "a login ends nothing"
+                "a login must not end any session"
             );
         }
         let one_too_many = Principal::from_records(&record).record_login(&entry(3), 2, &[], NOW_MS);
@@ -125,7 +125,7 @@ mod tests {
             assert_eq!(
                 (all.at_ms, all.by_name.len()),
                 (NOW_MS + seq, 0),
-                "what was told before is not repeated"
+                "already reported logouts must not be repeated"
             );
             assert!(all.everywhere.unwrap().kept == kept);
         }

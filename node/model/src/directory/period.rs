@@ -22,20 +22,21 @@ pub const PERIOD_MS: u64 = TIMEOUT_MS_CEILING;
 /// A generous upper bound on how far a writer's clock can be ahead of a reader's, in milliseconds.
 const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 
-/// The label that distinguishes the keys of principal records from other keys in the global partition.
+/// The label that is hashed into the key of a principal's record, so that the key cannot collide with those
+/// of other record types.
 const PRINCIPAL_RECORD_KIND: &str = "principal";
 
-/// Returns whether a session must be added again to its principal's session list.
+/// Returns whether a session must be added again to its user's list of sessions.
 ///
-/// The list starts empty in each period of `PERIOD_MS`. A session without an absolute timeout can outlive its
-/// entry, so it is listed again on its first use in a new period.
+/// The list starts empty every `PRINCIPAL_RECORD_PERIOD_MS`. A session without an absolute timeout can
+/// outlive its entry, so it is added again on its first use in each new period.
 pub fn needs_relisting(view: &SessionView<'_>, now_ms: u64) -> bool {
     view.last_seen_ms() / PERIOD_MS < now_ms / PERIOD_MS
         && is_open_ended(view.created().wall_ms(), view.absolute_deadline_ms())
 }
 
-/// Identifies a principal (user), and derives the keys of its records. A principal has one record per time
-/// period.
+/// Derives the storage keys of the records that store a principal's (user's) logins and logouts. A principal
+/// has one record per 100-day period.
 #[derive(Clone, Copy)]
 pub struct PrincipalLocator<'a> {
     /// The cluster secret from which record keys are derived.
@@ -47,8 +48,8 @@ pub struct PrincipalLocator<'a> {
 }
 
 impl PrincipalLocator<'_> {
-    /// Returns the key of the record to write at `now_ms`, and that record's deadline in milliseconds since
-    /// the Unix epoch.
+    /// Returns the key of the principal's record for the current time period, and the time at which that
+    /// record expires, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn current_record(&self, now_ms: u64) -> (Key, u64) {
         let period = now_ms / PERIOD_MS;

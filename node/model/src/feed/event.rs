@@ -67,8 +67,8 @@ pub struct SetChange {
 /// Derives the change feed event for the write with the ID `dot`. `fragment` is the change that the write
 /// made.
 ///
-/// Returns `None` if the write only extended the idle deadline. Also returns `None` if it dropped an idle
-/// session's content, because the feed reports expiries from the sessions' deadlines instead.
+/// Returns `None` if the write only extended the idle deadline, or dropped the content of an idle session.
+/// The feed detects expiry from each session's deadline, not from a write.
 #[must_use]
 pub fn derive_event(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
     let body = match &fragment.root {
@@ -96,8 +96,8 @@ pub fn derive_event(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
     (changed != ContentChanges::default()).then_some(WriteEvent { at_ms: hlc >> 16, happened })
 }
 
-/// Returns the changes that the write with the ID `dot` made, and their highest hybrid logical clock
-/// timestamp (0 if none has one).
+/// Returns the changes in `body` that the write with the ID `dot` made, and the write's hybrid logical clock
+/// timestamp. The timestamp is 0 if none of the changes stores one.
 fn extract_changes(body: &Body, dot: Dot) -> (ContentChanges, u64) {
     let mut changed = ContentChanges::default();
     let mut newest_hlc = 0;
@@ -209,7 +209,7 @@ mod tests {
             let event = event.unwrap();
             assert_eq!(event.at_ms, NOW_MS + 2);
             let WriteEventKind::Rotated { without_grace, changed } = event.happened else {
-                panic!("not rotated")
+                panic!("expected a `Rotated` event")
             };
             assert_eq!((without_grace, changed.attributes.len()), (is_cut, 1));
             let (_, event) = apply_and_derive_event(Some(state), &Command::MarkReplay, 50);

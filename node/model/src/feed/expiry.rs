@@ -6,10 +6,10 @@ use crate::session::{Key, SessionView};
 /// Whether the change feed's periodic scan for expired sessions should report a given session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpiryStatus {
-    /// The session has expired since the previous scan, and must be reported now. The value is its position
-    /// in expiry order.
+    /// The session has expired since the previous scan, and must be reported now. The field contains its
+    /// expiry time and session key.
     Now(ExpiryFrontier),
-    /// The session is not due in this scan. It expires later, unless it is used again first.
+    /// The session has not expired yet. It will expire later, unless it is used again first.
     Later {
         /// The expiry time, in milliseconds since the Unix epoch.
         expires_at_ms: u64,
@@ -18,8 +18,8 @@ pub enum ExpiryStatus {
     Never,
 }
 
-/// Checks whether a session expired after the position `reported`, which earlier scans have reached, and no
-/// later than `until`.
+/// Decides whether the change feed's current scan must report a session as expired. The scan covers expiries
+/// after `reported`, where the previous scan ended, up to and including `until`.
 ///
 /// If this replica has only part of the session, the time of its last use is unknown, so only the absolute
 /// deadline is checked.

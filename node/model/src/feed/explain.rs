@@ -40,7 +40,7 @@ pub enum WriteKind {
     EndByPrincipal,
 }
 
-/// Whether a write is in effect, and why it won or lost.
+/// What became of a write: whether it is in effect, and why it won or lost against other writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The write is in effect, and had no conflict.
@@ -53,8 +53,8 @@ pub enum Verdict {
     HoldsLowerPrivilege,
     /// The login won because it is the earliest of the concurrent logins with the same assurance level.
     HoldsFirstLogin,
-    /// The rotation won because it is, or builds on, a rotation without a grace period (such as a login) that
-    /// its concurrent rivals had not seen.
+    /// The session ID rotation won, because it or an earlier rotation had no grace period (as at a login),
+    /// and the concurrent rotations had not seen that one.
     HoldsWithoutGrace,
     /// The rotation lost to a concurrent rotation without a grace period.
     LostToRotationWithoutGrace,
@@ -90,7 +90,8 @@ impl Verdict {
     }
 }
 
-/// The metadata and outcome of one write to a session. It never includes the written value.
+/// A description of one write to a session: what kind it was, who made it, and whether it is in effect. It
+/// never includes the written value.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KnownWrite {
     /// The kind of change that the write made.
@@ -106,15 +107,21 @@ pub struct KnownWrite {
     pub at_ms: u64,
     /// Whether the write is in effect, and why.
     pub verdict: Verdict,
-    /// For an attribute, the size of the value in bytes. For a set, a number of members: those that the write
-    /// changed if it comes from the log, and otherwise those in the set.
+    /// The size of the write. For an attribute, this is the length of the value in bytes.
+    ///
+    /// For a set, this is the number of members that the write changed. If the write was derived from the
+    /// session's state instead of the replication log, this is the number of members in the set.
     pub size: u64,
-    /// For a counter, the amount that was added, or `None` if unknown. It is one increment if the write comes
-    /// from the log, and otherwise the writing node's running total.
+    /// The amount that the write added to a counter, or `None` if it is unknown or the write is of another
+    /// kind.
+    ///
+    /// If the write was derived from the session's state instead of the replication log, this is the total
+    /// that the writing node has added.
     pub amount: Option<i64>,
 }
 
-/// Returns the writes that are visible in a session's state, oldest first. Writes without a time come last.
+/// Describes each write that a session's state still records, and whether it is in effect. The result is
+/// sorted oldest first, and writes without a time come last.
 #[must_use]
 pub fn explain(session: &Session) -> Vec<KnownWrite> {
     let created = session.birth.created;
@@ -145,8 +152,8 @@ pub fn explain(session: &Session) -> Vec<KnownWrite> {
     writes
 }
 
-/// Lists the writes of an ended session like [`explain`], and adds the discarded writes from `before`, the
-/// session's last live state.
+/// Describes the writes of an ended session, like [`explain`]. The result also includes the writes that were
+/// discarded when the session ended, which are read from `before`, its last live state.
 #[must_use]
 pub fn explain_ended(ended: &Session, before: &Session) -> Vec<KnownWrite> {
     let mut writes = explain(ended);
@@ -159,8 +166,9 @@ pub fn explain_ended(ended: &Session, before: &Session) -> Vec<KnownWrite> {
     writes
 }
 
-/// Returns a synthetic write that shows that a session was ended through its principal's record, as by a
-/// global logout. The session's own record has no trace of that event.
+/// Returns an entry for a session's write history which says that a logout of its principal (user), such as a
+/// global logout, ended the session. The entry is synthetic, because such a logout does not write to the
+/// session's own record.
 #[must_use]
 pub fn synthetic_principal_logout(reason: &str) -> KnownWrite {
     KnownWrite {
@@ -389,7 +397,11 @@ mod tests {
         let removal = apply_concurrently(&base, &remove_attribute(), &set_attribute("y"));
         assert_eq!(verdicts(&removal, &kinds), [(1, LostRemoval), (2, HoldsOverRemoval)]);
         let later = apply_command(Some(values), &set_attribute("z"), 2, 9);
-        assert_eq!(verdicts(&later, &kinds), [(2, Holds)], "the next write has seen both");
+        assert_eq!(
+            verdicts(&later, &kinds),
+            [(2, Holds)],
+            "a later write must supersede both concurrent writes"
+        );
     }
 
     #[test]

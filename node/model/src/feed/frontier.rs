@@ -14,7 +14,8 @@ pub struct ExpiryFrontier {
 }
 
 impl ExpiryFrontier {
-    /// Returns the position after all expiries in the millisecond `ms`.
+    /// Returns the position that comes after every session that expires at or before `ms`, in milliseconds
+    /// since the Unix epoch.
     #[must_use]
     pub fn end_of(ms: u64) -> Self {
         Self { ms, key: Key([0xff; 16]) }

@@ -2,8 +2,8 @@
 
 use crate::session::{Dot, Origin, RetiredOrigins, VersionVector};
 
-/// The maximum number of gaps (skipped ranges of sequence numbers) that a reader remembers. When the list is
-/// full, its first gap is dropped.
+/// The maximum number of skipped ranges of sequence numbers that a change feed reader remembers. When the
+/// list is full, its first range is dropped.
 const REMEMBERED_GAPS_MAX: usize = 64;
 
 /// Whether a log entry should be delivered to a change feed reader.
@@ -18,22 +18,23 @@ pub enum DeliveryDecision {
     Early,
 }
 
-/// A change feed reader's position in one partition: the last sequence number that was delivered from each
-/// origin (one run of a writing node).
+/// A change feed reader's position in one partition's log. For each writing node and incarnation, it stores
+/// the sequence number of the last entry that was delivered to the reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReaderProgress {
     delivered_vector: VersionVector,
-    /// The retired origins (past runs of nodes, whose writes every replica has) that the reader has finished
-    /// with. `delivered_vector` omits them.
+    /// The past node incarnations that this reader no longer tracks, because they make no more writes and
+    /// every replica has their entries. `delivered_vector` omits them.
     retired_origins: RetiredOrigins,
-    /// The inclusive ranges of sequence numbers that were skipped because the log had no entry for them. They
-    /// are remembered because an entry that was rejected as invalid may still arrive in a valid copy.
+    /// The inclusive ranges of sequence numbers that the reader skipped because the log had no entries for
+    /// them. Such an entry must still be delivered if it arrives later, as when a valid copy follows one that
+    /// was rejected.
     skipped_seq_ranges: Vec<(Origin, u64, u64)>,
 }
 
 impl ReaderProgress {
-    /// Creates a position that resumes after the writes in `vector`, and after all writes of the origins in
-    /// `retired`.
+    /// Creates the position of a reader that has already received the writes in `delivered_vector`, and all
+    /// writes of the past node incarnations in `retired_origins`.
     #[must_use]
     pub fn starting_after(mut delivered_vector: VersionVector, retired_origins: RetiredOrigins) -> Self {
         if crate::injected_bug!(FeedBeginsTooLate) {
@@ -48,8 +49,8 @@ impl ReaderProgress {
         &self.delivered_vector
     }
 
-    /// Returns the retired origins (past runs of nodes, whose writes every replica has) that the reader has
-    /// finished with.
+    /// Returns the past node incarnations that this reader no longer tracks, because they make no more writes
+    /// and every replica has their entries.
     #[must_use]
     pub fn retired(&self) -> &RetiredOrigins {
         &self.retired_origins
@@ -66,8 +67,8 @@ impl ReaderProgress {
         wanted.dots.iter().all(is_delivered)
     }
 
-    /// Stops tracking the origins in `floors`, which are past runs of nodes whose writes every replica has.
-    /// Returns `false` if some of their entries were never delivered.
+    /// Stops tracking the past node incarnations in `retired`, whose writes every replica has. Returns `true`
+    /// if the reader had received all of their entries, and `false` if it missed some.
     pub fn retire(&mut self, floors: &RetiredOrigins) -> bool {
         let is_complete = self.retired_origins.agrees_with_proposal(&self.delivered_vector, floors);
         self.retired_origins.merge(floors);
@@ -94,10 +95,11 @@ impl ReaderProgress {
         }
     }
 
-    /// Advances the position to an entry that was read back from the log. Returns `false` if the reader has
-    /// already passed that entry.
+    /// Advances the reader to the entry `dot` while it catches up from the log. Returns `false` if the reader
+    /// has already passed that entry.
     ///
-    /// Any sequence numbers that this skips have no log entry, and are remembered as a gap.
+    /// Any sequence numbers in between have no log entry. They are remembered, so that their entries are
+    /// still delivered if they arrive later.
     pub fn advance_to(&mut self, dot: Dot) -> bool {
         let delivered_seq = self.delivered_vector.get(&dot.origin);
         if dot.seq <= delivered_seq {
@@ -110,8 +112,8 @@ impl ReaderProgress {
         true
     }
 
-    /// Skips the sequence numbers up to `last`, which have no log entries. An entry that arrives for one of
-    /// them later is still delivered.
+    /// Advances the reader past `origin`'s sequence numbers up to `last_seq`, for which the log has no
+    /// entries. If such an entry arrives later, it is still delivered.
     pub fn skip_vacant(&mut self, origin: Origin, last: u64) {
         let delivered_seq = self.delivered_vector.get(&origin);
         if last > delivered_seq {
@@ -120,7 +122,8 @@ impl ReaderProgress {
         }
     }
 
-    /// Permanently skips the sequence numbers up to `last`, whose entries are no longer in the log.
+    /// Advances the reader past `origin`'s sequence numbers up to `last_seq`. Their entries were deleted from
+    /// the log, so they are never delivered.
     pub fn skip_lost(&mut self, origin: Origin, last: u64) {
         if last > self.delivered_vector.get(&origin) {
             self.set_delivered_seq(origin, last);
@@ -138,7 +141,8 @@ impl ReaderProgress {
         self.skipped_seq_ranges.push((origin, first, last));
     }
 
-    /// Removes `dot` from the gap that contains it. Returns `false` if it is not in any gap.
+    /// Removes `dot` from the skipped ranges of sequence numbers, because its entry has arrived. Returns
+    /// whether `dot` had been skipped.
     fn fill_gap(&mut self, dot: Dot) -> bool {
         let contains_dot = |(origin, first, last): &(Origin, u64, u64)| {
             *origin == dot.origin && (*first..=*last).contains(&dot.seq)

@@ -28,11 +28,11 @@ struct SessionHistory {
     rotations: RegisterHistory<Rotation>,
 }
 
-/// Returns the attribute writes, logins and ID rotations in the log `entries` that are not already in
-/// `known`. Each one says whether it is in effect, and why.
+/// Describes the attribute writes, logins and session ID rotations in the replication log `entries`,
+/// including whether each is still in effect.
 ///
-/// `known` lists the writes that are visible in the session's state. If the session has ended, `before` is
-/// its last live state.
+/// Omits the writes in `known`, which the caller has already found in the session's state. If the session has
+/// ended, `before` is its last live state.
 #[must_use]
 pub fn writes_from_log(
     session: &Session,
@@ -78,8 +78,9 @@ impl<T: Clone + PartialEq> RegisterHistory<T> {
         self.0.extend(register.writes().iter().map(|write| (write.dot, write.clone())));
     }
 
-    /// Returns each write with its verdict, which says whether it won, lost or was overwritten. `explain`
-    /// computes the verdict of a write within one register.
+    /// Describes each write in this history, including whether it is in effect, lost a conflict or was
+    /// overwritten. The `explain` callback decides whether a write wins against the other writes in a given
+    /// register.
     fn explain_writes(
         &self,
         has_ended: bool,

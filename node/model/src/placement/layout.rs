@@ -46,9 +46,10 @@ pub struct Layout {
 pub struct NextLayout {
     /// The version that the layout will have when it takes over.
     pub version: u64,
-    /// The replicas that will serve, indexed by partition.
+    /// The replicas that will serve each partition once rebalancing completes, indexed by partition.
     pub partitions: Vec<RegionReplicas>,
-    /// The nodes that have not yet reported that they have copied the data of their partitions.
+    /// The nodes that must still copy partition data before this layout can take over. A node is removed when
+    /// it reports that it has finished.
     pub unsynced: BTreeSet<ReplicaId>,
     /// The union of the current and next replicas, indexed by partition.
     write_replicas: Vec<RegionReplicas>,
@@ -102,7 +103,8 @@ impl Layout {
         self
     }
 
-    /// Removes every node for which `fenced` returns `true` from the serving replicas.
+    /// Removes the nodes for which `fenced` returns `true` from the current replicas of every partition, so
+    /// that they no longer serve requests.
     pub fn remove_fenced_nodes(&mut self, fenced: impl Fn(ReplicaId) -> bool) {
         for replicas in self.partitions.iter_mut().flat_map(BTreeMap::values_mut) {
             replicas.retain(|replica| !fenced(*replica));

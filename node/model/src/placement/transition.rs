@@ -47,13 +47,15 @@ pub(super) fn replica_union(current: &RegionReplicas, next: &RegionReplicas) -> 
     union
 }
 
-/// Returns the replica groups from which a node in `region` may copy a partition.
+/// Returns the groups of current replicas from which a node in `region` may copy a partition during
+/// rebalancing. Each group consists of one region's replicas.
 ///
-/// If the region already has replicas, the node must use them, because only they are sure to have the writes
+/// If `region` already has replicas, the node must use them, because only they are sure to have the writes
 /// that a local quorum acknowledged.
 ///
-/// A region without replicas has acknowledged nothing, so it needs only the writes that a majority in *each*
-/// region acknowledged. Any one region has those writes, so an unreachable region does not block the copy.
+/// A region without replicas has acknowledged no writes itself. It needs only the writes that a majority in
+/// *each* region acknowledged, and any one region has those. An unreachable region therefore does not block
+/// the copy.
 pub(super) fn sync_sources(current: &RegionReplicas, region: &str) -> Vec<Vec<ReplicaId>> {
     match current.get(region).filter(|local| !local.is_empty()) {
         Some(local) => vec![local.clone()],
@@ -85,7 +87,7 @@ mod tests {
             nodes_to_sync(&old, &region_replicas(&[("eu", &[1, 2, 3]), ("ap", &[6, 7])])),
             replica_ids(&[6, 7])
         );
-        assert_eq!(nodes_to_sync(&region_replicas(&[]), &old), replica_ids(&[]), "there is nothing to sync");
+        assert_eq!(nodes_to_sync(&region_replicas(&[]), &old), replica_ids(&[]), "no node must need to sync");
     }
 
     #[test]
@@ -95,7 +97,7 @@ mod tests {
         assert_eq!(
             nodes_to_sync(&old, &region_replicas(&[("eu", &[3])])),
             replica_ids(&[3]),
-            "1 and 2 may hold what 3 does not"
+            "node 3 must sync, as it may lack writes from 1 and 2"
         );
     }
 

@@ -23,8 +23,8 @@ pub struct AuthBlock {
     pub roles: Vec<Arc<str>>,
     /// The application's secret for protection against cross-site request forgery (CSRF).
     pub csrf_secret: Bytes,
-    /// The principal's global logouts that were known at login, as a version vector. Any global logout that
-    /// is not in this vector ends the session.
+    /// A version vector of the principal's global logouts that had already happened and were known at login.
+    /// Any other global logout ends this session.
     pub epoch_seen: VersionVector,
 }
 

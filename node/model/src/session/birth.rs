@@ -21,8 +21,8 @@ pub struct CreationMetadata {
     pub idle_timeout_ms: u64,
     /// The generation of a Redis key, which increases when the key is deleted or recreated.
     pub generation: Generation,
-    /// The logout rule of a Redis key (whether it may be written again after a delete), encoded in two bits
-    /// and stored for statistics. Always 0 if the record has no generation.
+    /// The two-bit code of a Redis key's logout rule, which decides whether the key may be written again
+    /// after a delete. It is stored for statistics, and is 0 if `generation` is `Generation::NONE`.
     pub logout_rule_tag: u8,
 }
 

@@ -23,8 +23,8 @@ pub struct Body {
     pub last_seen_ms: u64,
     /// The idle timeout in milliseconds, if it was changed after the session's creation.
     pub idle_timeout_ms: Register<u64>,
-    /// The timestamp of the earliest write that dropped the content because the session was idle (a lapse).
-    /// If it is set, all other fields except `last_seen_ms` are empty.
+    /// The timestamp of the write that dropped the session's content after its idle timeout, if any. If it is
+    /// set, all other fields except `last_seen_ms` are empty. A merge keeps the earliest timestamp.
     pub lapsed: Option<Stamp>,
     /// The rotations of the session ID. If several were concurrent, [`Register::winning_rotation`] picks one.
     pub ids: Register<Rotation>,

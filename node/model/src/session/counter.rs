@@ -16,7 +16,8 @@ pub const AMOUNT_MAX: u64 = i64::MAX as u64;
 #[error("one node's increments to a counter may total at most {AMOUNT_MAX}, and so may its decrements")]
 pub struct CounterFull;
 
-/// The contribution to a counter from one origin (one run of a writing node).
+/// The totals that one node has added to and subtracted from a counter during one incarnation (between two
+/// restarts).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
     /// The node that made the increments and decrements, with its incarnation (restart number).
@@ -83,8 +84,8 @@ impl Counter {
         self.origins.iter().map(|&origin| self.share_for_origin(origin))
     }
 
-    /// Inserts the contribution of a writer that the counter does not have yet. A contribution without
-    /// increments or decrements is ignored.
+    /// Adds the totals of a writer that has not contributed to this counter yet. Does nothing if both totals
+    /// are 0.
     pub(crate) fn insert_share(&mut self, share: Share) {
         let Share { origin, added, subtracted } = share;
         for (counter, dir) in [(added, pncounter::Dir::Pos), (subtracted, pncounter::Dir::Neg)] {

@@ -55,6 +55,6 @@ impl From<Dot> for VersionVector {
     }
 }
 
-/// A compact summary of a set of writes. For each origin (one run of a writing node), it stores the sequence
-/// number up to which all writes are included.
+/// A compact summary of a set of writes. For each writing node and incarnation, it stores the sequence number
+/// up to which all writes are included.
 pub type VersionVector = crdts::VClock<Origin>;

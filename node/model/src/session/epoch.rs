@@ -5,8 +5,8 @@ use crdts::{CmRDT, CvRDT};
 
 use super::{DecodeError, DecodeLimits, Dot, SessionView, VersionVector};
 
-/// The name of the set in a principal's record that has one member per global logout. The IDs of the writes
-/// that added its members tell which logouts a login has seen.
+/// The name of the set in a principal's record that has one member per global logout. A login stores the IDs
+/// of the writes that added these members, to record which logouts came before it.
 pub(crate) const GLOBAL_LOGOUTS_SET: &str = "logouts";
 /// The name of the set of a principal's individually ended sessions. Each member is a session key followed by
 /// the reason.
@@ -18,11 +18,11 @@ pub fn contains_any_logout(record: &Bytes, limits: &DecodeLimits) -> Result<bool
     SessionView::open(record, limits)?.has_any_named_set(&[ENDED_SESSIONS_SET, GLOBAL_LOGOUTS_SET])
 }
 
-/// A principal's revocation vector: the version vector that covers all of its global logouts so far.
+/// A version vector of all global logouts of one principal (user).
 ///
-/// A login stores a copy of the vector, and the session is valid only while that copy covers the current
-/// vector. A global logout therefore also ends concurrent logins, and sessions that its writer had not
-/// received.
+/// A login stores a copy of the vector. The session is valid only while that copy includes every known global
+/// logout. A global logout therefore also ends concurrent logins, and sessions that had not reached the node
+/// that performed the logout.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrincipalEpoch {
     revocation_vector: VersionVector,
@@ -52,8 +52,8 @@ impl PrincipalEpoch {
         self.revocation_vector.merge(other.revocation_vector);
     }
 
-    /// Returns whether `epoch_seen`, the logouts that a login had seen, includes all of the principal's
-    /// global logouts. If so, the login is still valid.
+    /// Returns whether `seen_logouts`, the global logouts that were known at a login, includes all of the
+    /// principal's global logouts. If so, no global logout has ended that login.
     #[must_use]
     pub fn is_covered_by(&self, epoch_seen: &VersionVector) -> bool {
         covers(epoch_seen, &self.revocation_vector)

@@ -11,23 +11,23 @@ use super::hlc::from_wall_ms;
 use super::limits::DAY_MS;
 use super::retention::RECORD_RETENTION_MS;
 
-/// The interval at which the garbage collection horizon advances, in milliseconds.
+/// The step by which the garbage collection horizon advances, in milliseconds.
 ///
-/// The horizon is a time 60 to 90 days ago, and the lowest epoch that a newly created key can get. The
-/// interval is long so that regions that create the same key concurrently almost always compute the same
-/// horizon.
+/// The horizon is a time 60 to 90 days ago. A newly created Redis key gets at least this time as its
+/// `epoch_hlc`, so that it wins over garbage-collected records. The step is long, so that regions that create
+/// the same key concurrently almost always compute the same horizon.
 const GC_HORIZON_INTERVAL_MS: u64 = 30 * DAY_MS;
 const GC_HORIZON_INTERVAL_HLC: u64 = GC_HORIZON_INTERVAL_MS << 16;
 
 /// The version of a Redis key, which increases when the key is deleted or recreated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation {
-    /// The major part of the generation (the epoch), as a hybrid logical clock timestamp. It is the time of
-    /// the latest delete that the writer had seen, or the garbage collection horizon (60 to 90 days before
-    /// the key's creation) if that is later.
+    /// The major part of a Redis key's version, as a hybrid logical clock timestamp. It is the time of the
+    /// key's latest known delete. If there was no recent delete, it is the garbage collection horizon, a time
+    /// 60 to 90 days before the key was created.
     pub epoch_hlc: u64,
-    /// The minor part of the generation: how many times the key was created or rewritten since `epoch_hlc`
-    /// last changed. It is 0 for the tombstone of a delete.
+    /// The minor part of a Redis key's version: how many times the key was created or rewritten since
+    /// `epoch_hlc` last changed. It is 0 for the tombstone of a delete.
     pub renewal_count: u32,
 }
 
@@ -36,29 +36,28 @@ impl Generation {
     /// before data format 6. Such a record cannot be recreated after a delete.
     pub const NONE: Self = Self { epoch_hlc: 0, renewal_count: 0 };
 
-    /// Returns the generation of the tombstone for a delete with the timestamp `hlc`.
+    /// Returns the next generation (version) of a Redis key when the key is deleted at the timestamp `hlc`.
     #[must_use]
     pub fn after_delete(self, hlc: u64) -> Self {
         // The epoch must increase even if this node's clock is behind the previous delete's timestamp.
         let epoch = hlc.max(self.epoch_hlc.saturating_add(1));
-        // Only horizons may be multiples of the step, because `was_deleted_since` uses that to tell them from
-        // deletes.
+        // Only horizons may be multiples of `GC_HORIZON_INTERVAL_HLC`, because `was_deleted_since` uses that
+        // to tell them from deletes.
         Self { epoch_hlc: epoch + u64::from(epoch.is_multiple_of(GC_HORIZON_INTERVAL_HLC)), renewal_count: 0 }
     }
 
-    /// Returns the next generation for a key that is rewritten without a delete. Only `renewal_count`
-    /// increases, so a concurrent delete still wins.
+    /// Returns the next generation (version) of a Redis key when the key is rewritten without a delete. Only
+    /// the minor part, `rewrites_in_epoch`, increases, so a concurrent delete still wins.
     #[must_use]
     pub fn after_renewal(self) -> Self {
         Self { renewal_count: self.renewal_count.saturating_add(1), ..self }
     }
 
-    /// Returns the generation for a write to a key that does not currently exist.
+    /// Returns the generation (version) for a write that creates a Redis key that does not currently exist.
     ///
-    /// One replica may have garbage-collected the key's last record while another still stores it. To win
-    /// over that record, the result's `epoch_hlc` is at least the garbage collection horizon, a time 60 to 90
-    /// days ago. That time is later than every collected record's `epoch_hlc`, but earlier than any recent
-    /// delete.
+    /// This replica may have garbage-collected an old record of the key that another replica still stores.
+    /// The new key must win over that record, but still lose to a recent delete. The result's `epoch_hlc` is
+    /// therefore at least a time 60 to 90 days ago, which is later than that of every collected record.
     #[must_use]
     pub fn after_recreation(self, now_ms: u64) -> Self {
         let horizon_ms = now_ms.saturating_sub(RECORD_RETENTION_MS - GC_HORIZON_INTERVAL_MS);
@@ -78,16 +77,16 @@ impl Generation {
         self.epoch_hlc > earlier.epoch_hlc && self.epoch_in_horizon_intervals().is_none()
     }
 
-    /// Returns `epoch_hlc` as a multiple of `GC_HORIZON_INTERVAL_HLC`, for compact encoding. Returns `None`
-    /// if it is the timestamp of a delete, which is never such a multiple.
+    /// Returns `epoch_hlc` divided by `GC_HORIZON_INTERVAL_HLC`, which is shorter to encode. Returns `None`
+    /// if the division has a remainder, which means that `epoch_hlc` is the timestamp of a delete.
     pub(super) fn epoch_in_horizon_intervals(self) -> Option<u64> {
         self.epoch_hlc
             .is_multiple_of(GC_HORIZON_INTERVAL_HLC)
             .then_some(self.epoch_hlc / GC_HORIZON_INTERVAL_HLC)
     }
 
-    /// Converts the result of `epoch_in_horizon_intervals` back to a value for `epoch_hlc`. Returns `None` on
-    /// overflow.
+    /// Returns the `epoch_hlc` that is `number` times `GC_HORIZON_INTERVAL_HLC`, or `None` on overflow. This
+    /// reverses `epoch_as_gc_interval_count`.
     pub(super) fn epoch_from_horizon_intervals(number: u64) -> Option<u64> {
         number.checked_mul(GC_HORIZON_INTERVAL_HLC)
     }

@@ -54,15 +54,15 @@ impl Hlc {
         Ok(())
     }
 
-    /// Resets the clock to `wall_ms` if it is more than `offset_max_ms` ahead, as it is after a wall clock
-    /// that ran ahead has been corrected. The caller must first have checked `wall_ms` against its peers'
-    /// clocks.
+    /// Resets the clock to `wall_ms` if it is more than `offset_max_ms` ahead. This happens after a wall
+    /// clock that ran fast has been corrected. The caller must first have checked `wall_ms` against its
+    /// peers' clocks.
     ///
-    /// Peers defer writes with future timestamps, so without the reset they would also defer all later writes
-    /// from this node.
+    /// Peers do not apply a write while its timestamp is too far in the future. Without the reset, they would
+    /// delay all later writes from this node.
     ///
-    /// Timestamps decide only between concurrent writes, so a new write still replaces every write that it
-    /// has seen. However, if this node loses a future-dated write in a crash while a peer keeps it, that
+    /// The reset does not reorder sequential writes, because timestamps decide only between concurrent ones.
+    /// There is one exception: if this node loses a future-dated write in a crash while a peer keeps it, that
     /// write can win over the node's later writes.
     pub fn rewind_if_ahead(&mut self, wall_ms: u64, offset_max_ms: u64) {
         if (self.last_timestamp >> 16).saturating_sub(wall_ms) > offset_max_ms {
@@ -120,7 +120,7 @@ mod tests {
     fn rewinds_only_when_ahead_by_more_than_the_maximum_offset() {
         let mut clock = Hlc::starting_after(2_000 << 16);
         clock.rewind_if_ahead(1_500, 500);
-        assert_eq!(clock.last(), 2_000 << 16, "a peer's stamp may be that far ahead");
+        assert_eq!(clock.last(), 2_000 << 16, "a clock within the maximum offset must not be rewound");
         clock.rewind_if_ahead(1_499, 500);
         assert_eq!(clock.tick(1_499), (1_499 << 16) + 1);
     }

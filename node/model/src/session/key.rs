@@ -13,8 +13,8 @@ use smallvec::SmallVec;
 pub struct Partition(pub u16);
 
 impl Partition {
-    /// Returns the global partition, which every node stores. Its number is `count`, the number of session
-    /// partitions.
+    /// Returns the global partition, an extra partition that every node stores. `count` is the number of
+    /// session partitions, and the global partition is numbered right after them.
     #[must_use]
     pub fn global(count: u32) -> Self {
         Self(u16::try_from(count).unwrap_or(u16::MAX))

@@ -113,8 +113,8 @@ pub struct LimitsError {
     pub max: u64,
 }
 
-/// The highest allowed value of `session_bytes_max`. It is a quarter of the largest record that a node
-/// decodes by default, because merging concurrent writes can enlarge a record.
+/// The highest allowed value of `session_bytes_max`. It is only a quarter of the default decoding limit,
+/// because merging concurrent writes can make a record larger than any single write may.
 const SESSION_BYTES_CEILING: u64 = 1 << 20;
 
 /// The longest timeout that can be configured, in milliseconds (100 days).

@@ -12,8 +12,8 @@ pub type Members = BTreeMap<Bytes, Presence>;
 
 /// The CRDT that tracks whether one member is in a set.
 ///
-/// Each member has its own [`crdts::Orswot`], so a fragment can contain only the changed members. With one
-/// shared clock, the omitted members would appear to be removed.
+/// Each member has its own [`crdts::Orswot`], so that a write can replicate only the members that it changed.
+/// If the whole set shared one, a merge would treat the omitted members as removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Presence {
     crdt: Orswot<(), Origin>,
@@ -53,8 +53,8 @@ impl Presence {
         self.crdt.merge(other.crdt);
     }
 
-    /// Returns two version vectors: one of all known additions, and one of the additions that have not been
-    /// removed.
+    /// Returns two version vectors of the writes that added this member to the set. The first covers all such
+    /// writes, and the second only those that no removal has undone.
     pub(crate) fn addition_vectors(&self) -> (VersionVector, VersionVector) {
         let read = self.crdt.contains(&());
         (read.add_clock, read.rm_clock)

@@ -100,7 +100,8 @@ impl<T: Clone + PartialEq> Register<T> {
         }
     }
 
-    /// Merges another copy through `MVReg`, without the fast paths of `merge`.
+    /// Merges another copy into this one by converting both to `crdts::MVReg`. This is the general case of
+    /// `merge`, without its fast paths.
     pub(crate) fn merge_via_crdt(&mut self, other: Self) {
         let is_concurrent =
             |remote: &Write<T>| self.writes.iter().any(|local| local.clock().concurrent(&remote.clock()));

@@ -27,11 +27,11 @@ impl Origin {
         self.replica.0 >= FOREIGN_REPLICA_MIN
     }
 
-    /// Maps a writer from another cluster to an origin with a reserved replica ID, so that it cannot be
-    /// confused with a local node. `lineage` identifies the other cluster.
+    /// Returns the identity under which a writer from another cluster appears in an imported session. It has
+    /// a reserved replica ID, so that it cannot be confused with a node of this cluster.
     ///
-    /// The mapping is deterministic. An origin that is already foreign stays the same, regardless of which
-    /// cluster it was imported from.
+    /// The mapping is deterministic. A writer that was already mapped by an earlier import stays the same,
+    /// regardless of `source_cluster_id`.
     #[must_use]
     pub fn to_foreign(self, lineage: &[u8; 16]) -> Self {
         if self.is_foreign() {

@@ -6,8 +6,8 @@ use super::{Dot, ReplicaId, Stamp};
 /// newest are kept.
 pub const REPLAYS_MAX: usize = 8;
 
-/// The minimum interval at which one node records attempts to use a session's invalidated IDs, in
-/// milliseconds.
+/// The minimum time between two replay attempts (uses of an invalidated session ID) that one node records for
+/// a session, in milliseconds.
 pub const REPLAY_INTERVAL_MS: u64 = 60_000;
 
 /// One attempt to use a session ID that a rotation has invalidated.
@@ -120,10 +120,14 @@ mod tests {
         assert!(replays.may_record_attempt(ReplicaId(2), 1_000));
         (2..=9).for_each(|replica| replays.merge(replay_at(replica, 1_000 + u64::from(replica))));
         let replicas = replays.attempts().iter().map(|mark| mark.dot.origin.replica.0);
-        assert_eq!(replicas.collect::<Vec<_>>(), (2..=9).collect::<Vec<_>>(), "the newest stay");
+        assert_eq!(
+            replicas.collect::<Vec<_>>(),
+            (2..=9).collect::<Vec<_>>(),
+            "the newest replays must be kept"
+        );
         assert!(
             !replays.may_record_attempt(ReplicaId(1), 2_000),
-            "its own mark was pushed out, and there is no room"
+            "an evicted replay must not be re-recorded while the list is full"
         );
         assert!(replays.may_record_attempt(ReplicaId(1), 61_003));
     }

@@ -10,16 +10,16 @@ use super::{Generation, Session, SessionLimits, SessionState};
 
 /// The timeout that stands for "no timeout": 100 years, in milliseconds.
 ///
-/// As an absolute timeout, it makes a session open-ended, so that it lives for as long as it is used. As an
-/// idle timeout, it means that a Redis key has no TTL.
+/// As an absolute timeout, it lets a session live for as long as it is used. As an idle timeout, it means
+/// that a Redis key has no TTL.
 pub const OPEN_ENDED_TIMEOUT_MS: u64 = 100 * 365 * DAY_MS;
 
 /// How long the record of a Redis key, or of a session without an absolute timeout, is kept after its last
 /// use or revocation, in milliseconds.
 pub const RECORD_RETENTION_MS: u64 = 90 * DAY_MS;
 
-/// Returns whether a session is open-ended: its absolute deadline is a century away, so it lives for as long
-/// as it is used.
+/// Returns whether a session has no absolute timeout, so that it lives for as long as it is used. Such a
+/// session stores an absolute deadline that is about 100 years after its creation.
 ///
 /// The comparison is approximate, because the creation timestamp can be ahead of the wall clock from which
 /// the deadline was computed.
@@ -29,8 +29,8 @@ pub fn is_open_ended(created_ms: u64, absolute_deadline_ms: u64) -> bool {
 }
 
 impl SessionLimits {
-    /// Returns whether these limits allow sessions without an absolute timeout. That requires a maximum
-    /// absolute timeout of at least `RECORD_RETENTION_MS`, and a maximum idle timeout of at most that.
+    /// Returns whether these limits allow sessions without an absolute timeout. This is the case if
+    /// `RECORD_RETENTION_MS` is between the maximum idle timeout and the maximum absolute timeout, inclusive.
     pub fn allows_open_ended_sessions(&self) -> bool {
         (self.idle_timeout_ms_max..=self.absolute_timeout_ms_max).contains(&RECORD_RETENTION_MS)
     }

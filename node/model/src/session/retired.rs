@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use super::{Origin, ReplicaId, VersionVector};
 
 impl Origin {
-    /// The placeholder in a version vector for all retired origins, which are past runs of nodes whose writes
-    /// every replica has. It cannot collide with a node, because no node has the replica ID 0.
+    /// A special version vector key that stands for all past node incarnations whose writes every replica
+    /// has. Its value is the total number of their writes. It cannot collide with a node, because no node has
+    /// the replica ID 0.
     pub const RETIRED: Self = Self { replica: ReplicaId(0), incarnation: 0 };
 }
 
-/// The past incarnations (runs) of one node that are retired, and the number of their writes. An incarnation
-/// is retired once every replica has all of its writes.
+/// The past incarnations of one node that version vectors no longer list, and the number of their writes. An
+/// incarnation is retired in this way once every replica has all of its writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RetirementFloor {
     /// The node's highest incarnation (restart number) whose writes every replica has. All lower incarnations
@@ -26,39 +27,40 @@ pub struct RetirementFloor {
     pub log_entry_count: u64,
 }
 
-/// The retired origins of one partition: past runs of nodes whose writes every replica has, and which version
-/// vectors therefore omit.
+/// The past node incarnations that one partition's version vectors no longer list, which keeps the vectors
+/// small. An incarnation (an origin) is retired in this way once every replica has all of its writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetiredOrigins(BTreeMap<ReplicaId, RetirementFloor>);
 
 impl RetiredOrigins {
-    /// Returns whether no origin is retired.
+    /// Returns whether no node incarnation has been retired (removed from version vectors) yet.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns whether `origin` is retired.
+    /// Returns whether the node incarnation `origin` is retired, which means that every replica has its
+    /// writes and version vectors omit it.
     #[must_use]
     pub fn contains(&self, origin: Origin) -> bool {
         self.0.get(&origin.replica).is_some_and(|floor| origin.incarnation <= floor.highest_incarnation)
     }
 
-    /// Returns the incarnation up to which a node is retired, with the number of log entries that this
-    /// covers. Both are 0 if none of its incarnations is retired.
+    /// Returns the highest incarnation of the node `replica` that version vectors omit, and the number of log
+    /// entries that the node wrote up to and including that incarnation. Both are 0 if there is none.
     #[must_use]
     pub fn retirement_floor(&self, replica: ReplicaId) -> RetirementFloor {
         self.0.get(&replica).copied().unwrap_or_default()
     }
 
-    /// Returns the total number of log entries from retired origins. Version vectors store this number under
-    /// [`Origin::RETIRED`].
+    /// Returns the total number of log entries that all retired node incarnations wrote. Version vectors
+    /// store this number under [`Origin::RETIRED`], instead of listing those incarnations.
     #[must_use]
     pub fn total_log_entries(&self) -> u64 {
         self.0.values().fold(0, |sum, floor| sum.saturating_add(floor.log_entry_count))
     }
 
-    /// Merges another copy into this one, keeping the higher retired incarnation of each node.
+    /// Merges another copy into this one, keeping the higher incarnation number for each node.
     pub fn merge(&mut self, other: &Self) {
         for (replica, floor) in &other.0 {
             let existing = self.0.entry(*replica).or_default();
@@ -66,12 +68,14 @@ impl RetiredOrigins {
         }
     }
 
-    /// Forgets which incarnations of the node `replica` are retired.
+    /// Removes the entry of the node `replica`, so that none of its incarnations counts as retired (omitted
+    /// from version vectors).
     pub fn remove(&mut self, replica: ReplicaId) {
         self.0.remove(&replica);
     }
 
-    /// Returns a copy that also retires the origins in `vector` that `should_retire` selects.
+    /// Returns a copy of this set, extended by the node incarnations in `vector` for which `should_retire`
+    /// returns `true`.
     ///
     /// If `should_retire` selects an incarnation, it must also select all lower incarnations of the same
     /// node.
@@ -91,10 +95,11 @@ impl RetiredOrigins {
         extended
     }
 
-    /// Returns whether a replica can agree to retire the origins in `proposed`, because it has exactly the
-    /// log entries that the proposal counts.
+    /// Returns whether a replica can agree to remove the node incarnations in `proposed` from version
+    /// vectors. It can if it has exactly as many log entries from them as `proposed` states.
     ///
-    /// `self` is the replica's current set of retired origins, and `vector` is its version vector.
+    /// `self` contains the incarnations that the replica has already removed, and `vector` is its version
+    /// vector.
     #[must_use]
     pub fn agrees_with_proposal(&self, vector: &VersionVector, proposed: &Self) -> bool {
         let local = self.with_retired(vector, |origin| proposed.contains(origin));
@@ -106,8 +111,8 @@ impl RetiredOrigins {
         })
     }
 
-    /// Represents the retired origins as a version vector, so that the version vector encodings can store
-    /// them.
+    /// Converts this set to a version vector, so that it can be encoded like one. Each node's highest retired
+    /// incarnation maps to its total number of log entries.
     #[must_use]
     pub fn to_vector(&self) -> VersionVector {
         let dot = |(replica, floor): (&ReplicaId, &RetirementFloor)| {
@@ -146,15 +151,21 @@ mod tests {
         let proposed = none.with_retired(&local, |origin| origin.replica.0 == 1 && origin.incarnation < 20);
         assert_eq!(proposed.to_vector(), vector(&[(1, 9, 7)]));
         assert!(none.agrees_with_proposal(&vector(&[(1, 5, 3), (1, 9, 4)]), &proposed));
-        assert!(!none.agrees_with_proposal(&vector(&[(1, 5, 3), (1, 9, 3)]), &proposed), "one entry less");
+        assert!(
+            !none.agrees_with_proposal(&vector(&[(1, 5, 3), (1, 9, 3)]), &proposed),
+            "a replica with one entry missing must disagree"
+        );
         assert!(
             !none.agrees_with_proposal(&vector(&[(1, 5, 3), (1, 7, 1), (1, 9, 4)]), &proposed),
-            "one start more"
+            "a replica with an extra incarnation must disagree"
         );
 
         let later = proposed.with_retired(&vector(&[(0, 0, 7), (1, 20, 1)]), |_| true);
         assert_eq!((later.to_vector(), later.total_log_entries()), (vector(&[(1, 20, 8)]), 8));
-        assert!(none.agrees_with_proposal(&local, &later), "a missed round");
-        assert!(later.agrees_with_proposal(&vector(&[]), &proposed), "an outdated round");
+        assert!(none.agrees_with_proposal(&local, &later), "a replica that missed a round must agree");
+        assert!(
+            later.agrees_with_proposal(&vector(&[]), &proposed),
+            "a replica must agree with an outdated round"
+        );
     }
 }

@@ -36,14 +36,14 @@ impl PartialEq for SecretHash {
     }
 }
 
-/// The domain separation prefix for hashing a rotated ID's secret. The hash input for a record key starts
-/// with a namespace or a length, so the two kinds of input never collide.
+/// The domain separation prefix for hashing the secret part of a rotated session ID. No hash input for a
+/// record key starts with these bytes, so the two kinds of hash never collide.
 const SECRET_HASH_DOMAIN: [u8; 2] = [0xff, 1];
 const IDEMPOTENT_SECRET_DOMAIN: [u8; 2] = [0xff, 2];
 
 impl SecretHash {
-    /// The placeholder for a session's original ID, which has no secret part because it was not created by a
-    /// rotation.
+    /// The value that stands for a session's original ID. Only IDs that a rotation creates have a secret part
+    /// to hash.
     pub const ORIGINAL_ID: Self = Self([0; 16]);
 
     /// Hashes the secret part of a rotated session ID, together with the session's namespace and its original
@@ -59,7 +59,7 @@ impl SecretHash {
     }
 }
 
-/// Derives the secret for a rotation that has an idempotency key.
+/// Derives the secret part of the new session ID for a rotation request that has an idempotency key.
 ///
 /// A retry of the same request gets the same secret, so the node does not need to store it. The secret cannot
 /// be computed without `cluster_secret`.

@@ -76,10 +76,11 @@ impl Session {
         Self { birth, complete: true, root: SessionState::Revoked(revocation) }
     }
 
-    /// Returns this session without its content, because it has been idle since `last_seen_ms` (a lapse). The
-    /// result is also the change to replicate.
+    /// Returns this session with its content dropped, because it has been idle since `last_seen_ms` and has
+    /// expired. The result is also the change to replicate.
     ///
-    /// The session stays expired even if a later use is reported. Its expiry time does not change.
+    /// The session stays expired even if another replica later reports a newer use. Its expiry time does not
+    /// change.
     #[must_use]
     pub fn lapsed(&self, last_seen_ms: u64, stamp: Stamp) -> Self {
         let mut birth = self.birth.clone();
@@ -100,10 +101,12 @@ impl Session {
         self.body().is_none_or(|body| body.lapsed.is_some())
     }
 
-    /// Returns whether merging this ended session into an older copy could end a copy that is still live.
+    /// Returns whether merging this expired or revoked session could end an older copy that is still live. If
+    /// not, the session is not worth exporting or importing.
     ///
-    /// That requires a revocation, dropped content, a changed idle timeout or a Redis key. Otherwise, both
-    /// copies have the same timeouts, so the older copy expired first.
+    /// That is possible only if the session was revoked, its content was dropped, its idle timeout was
+    /// changed, or it is a Redis key. Otherwise, both copies have the same timeouts, so the older copy has
+    /// already expired.
     #[must_use]
     pub fn may_invalidate_older_copies(&self) -> bool {
         self.birth.generation != Generation::NONE

@@ -26,7 +26,7 @@ pub struct SessionView<'a> {
     /// The decoder for the remaining content. It is positioned at the login section, or where that section
     /// would be if the session has no login.
     pub(super) decoder: Decoder<'a>,
-    /// The bit mask of the `Section`s that the record contains.
+    /// The bit mask of the optional sections (`RecordSection`) that the record contains.
     pub(super) section_mask: u8,
     pub(super) last_seen_ms: u64,
     /// The byte range in the record at which `last_seen_ms` is encoded.
@@ -157,8 +157,8 @@ impl<'a> SessionView<'a> {
         self.header.generation
     }
 
-    /// Returns the logout rule of a Redis key (whether it may be written again after a delete), encoded in
-    /// two bits.
+    /// Returns the two-bit code of a Redis key's logout rule, which decides whether the key may be written
+    /// again after a delete.
     pub fn logout_rule_tag(&self) -> u8 {
         self.header.logout_rule_tag
     }
@@ -182,9 +182,10 @@ impl<'a> SessionView<'a> {
         self.last_seen_ms
     }
 
-    /// Checks whether a presented session ID is current, in its grace period or replaced, like
-    /// [`Register::check_id`]. A revoked session has no rotations left, so only its original ID is
-    /// recognized.
+    /// Checks whether the session ID that a client presented is current, replaced but still in its grace
+    /// period, or no longer accepted. See [`Register::check_id`].
+    ///
+    /// A revoked session no longer stores its rotations, so only its original ID is recognized.
     #[must_use]
     pub fn check_id(&self, presented: &SecretHash, now_ms: u64) -> IdVerdict {
         self.optional_metadata().rotations.check_id(presented, now_ms)
@@ -350,8 +351,8 @@ impl<'a> SessionView<'a> {
         self.decoder.finish()
     }
 
-    /// Returns whether the record has a set with one of the `wanted` names, even an empty one. No values are
-    /// decoded.
+    /// Returns whether the record contains a set whose name is in `wanted`. An empty set counts too. No
+    /// values are decoded.
     ///
     /// # Errors
     /// Returns a `DecodeError` if the record is malformed, like [`Self::content`].

@@ -18,15 +18,17 @@ use import::import_session;
 pub use overwrite::{OverwriteOutcome, overwritten_attributes, try_overwrite_attributes};
 pub use redis_key::REDIS_DELETE_REASON;
 
-/// The divisor of the idle timeout that gives the smallest deadline extension worth writing. With 20, using a
-/// session causes a write only once 5% of its idle timeout has passed.
+/// How many times per idle timeout the use of a session may cause a write. With 20, the idle deadline is
+/// extended only once 5% of the idle timeout has passed.
 const TOUCH_WRITE_THRESHOLD_DIVISOR: u64 = 20;
 
-/// The largest difference at which a requested idle timeout counts as unchanged, in milliseconds. It also
-/// applies to the resulting deadline. Clients recompute the timeout for each request, so it varies slightly.
+/// The tolerance for changes to a session's idle timeout, in milliseconds. A requested timeout counts as
+/// unchanged if it, or the resulting deadline, differs by at most this much. Clients recompute the timeout
+/// for each request, so it varies slightly.
 const IDLE_TIMEOUT_TOLERANCE_MS: u64 = 1_000;
 
-/// The maximum error in the idle deadline when an update sets `exact_deadline`, in milliseconds.
+/// How far the stored idle deadline may differ from the requested one when an update sets `exact_deadline`,
+/// in milliseconds.
 const EXACT_DEADLINE_TOLERANCE_MS: u64 = 500;
 
 /// The inputs for applying a command, other than the session and the command: the write's ID, the time and
@@ -227,8 +229,8 @@ fn touch_session(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput
     Ok(StepOutput { state, fragment, reply })
 }
 
-/// Adds the update's idle deadline extension and new idle timeout to `fragment`, the change to replicate.
-/// Adds nothing if the change is too small to be worth a write.
+/// Adds the new last-use time and idle timeout that `update` requests to `fragment`, the change to replicate.
+/// Adds nothing if the idle deadline would move too little to be worth a write.
 ///
 /// `current_timeout_ms` is the session's idle timeout before the update.
 fn add_touch_to_fragment(
@@ -249,8 +251,9 @@ fn add_touch_to_fragment(
     }
 }
 
-/// Returns the idle timeout to store when the update extends the idle deadline, in milliseconds. Returns
-/// `None` if the update does not extend it, or if the change is too small to be worth a write.
+/// Decides whether `update` must write a new idle deadline, and if so, returns the idle timeout to use, in
+/// milliseconds. Returns `None` if the update does not move the deadline, or moves it too little to be worth
+/// a write.
 fn idle_timeout_after_touch_ms(
     last_seen_ms: u64,
     current_timeout_ms: u64,
@@ -329,8 +332,8 @@ fn revocation_reply(revocation: &Revocation) -> Reply {
     Reply::Revoked { revoked_at_ms, reason, dot: revocation.dot() }
 }
 
-/// Builds the partial body that applies `changes` when it is merged into `body`. All changes share one write
-/// ID and one timestamp.
+/// Converts `changes` into a CRDT delta: a partial `Body` that applies them when it is merged into `body`.
+/// All changes share one write ID and one timestamp.
 fn build_fragment(body: &Body, changes: &Changes, ctx: &StepContext<'_>) -> Result<Body, StepError> {
     check_change_sizes(changes, ctx.limits)?;
     let mut fragment = Body::default();

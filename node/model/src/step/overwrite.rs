@@ -13,7 +13,8 @@ use crate::validate::limits::{check_attribute_size, check_encoded_size, check_en
 pub enum OverwriteOutcome {
     /// The update sets no attribute and does not move the idle deadline.
     Unchanged,
-    /// The byte replacements to apply to the record. The patch also contains the encoded change to replicate.
+    /// The update changes the record. The patch contains the byte ranges to replace, and the encoded change
+    /// to send to other replicas.
     Patch(Patch),
 }
 

@@ -11,8 +11,8 @@ use crate::validate::limits::check_entry_counts;
 /// The revocation reason that is stored in the tombstone of a deleted Redis key.
 pub const REDIS_DELETE_REASON: &str = "redis.del";
 
-/// Applies a write to a Redis key. Returns [`StepError::Revoked`] if a delete or a newer generation has
-/// arrived since the writer read the key.
+/// Applies a write to a Redis key. Returns [`StepError::Revoked`] if the key was deleted or replaced after
+/// the writer read it.
 pub(super) fn apply_key_write(
     state: Option<Session>,
     write: &KeyWrite,
@@ -46,8 +46,8 @@ pub(super) fn apply_key_write(
     }
 }
 
-/// Updates a Redis key, provided that it was not deleted or recreated since the writer read it. The deadline
-/// is not checked again, because the write takes effect as of that read, when the key was live.
+/// Updates a Redis key, provided that it was not deleted or recreated since the writer read it. The key's TTL
+/// is not checked again, because the write is ordered at the time of that read, when the key had not expired.
 fn update_existing_key(
     mut state: Session,
     write: &KeyWrite,

@@ -107,7 +107,8 @@ impl SigningKeyId {
         })
     }
 
-    /// Derives the public key as a JWK, with which other services verify signatures.
+    /// Derives this key's public part in JSON Web Key (JWK) format, which other services use to verify
+    /// signatures.
     pub(super) fn public_jwk(self, (name, secret): &(String, [u8; 32])) -> Option<PublicJwk> {
         let (kty, crv, alg, x, y) = match self.algorithm {
             TokenAlgorithm::EdDsa => {

@@ -226,7 +226,10 @@ mod tests {
                 assert!(checking.key_set(NOW_MS).contains(&format!("\"{kid}\"")));
             }
         }
-        assert!(nodes[3].verify(&token(&nodes[0]), NOW_MS).is_none(), "the old one is worth nothing");
+        assert!(
+            nodes[3].verify(&token(&nodes[0]), NOW_MS).is_none(),
+            "a token signed with the old key must be rejected"
+        );
     }
 
     #[test]

@@ -15,7 +15,7 @@ pub enum InvalidStateError {
     /// The state refers to a write by this node that this node never made.
     #[error("it refers to a write by this node that this node never made")]
     ForgedLocalWrite,
-    /// A log entry refers to a write that its own writer made only after that entry.
+    /// A log entry claims to have seen a later write from the same node, which is impossible.
     #[error("it refers to a later write from its own origin")]
     RefersToLaterWrite,
     /// A change from another node modifies this node's contribution to a counter.
@@ -32,8 +32,8 @@ pub struct LocalWriteRange {
     pub last_seq: u64,
 }
 
-/// Checks that a change from a peer's log entry refers to no writes that cannot exist yet, and does not
-/// modify this node's counter totals.
+/// Validates the change (`fragment`) in a log entry from a peer. Rejects it if it refers to writes that
+/// cannot have been made yet, or if it modifies this node's own contribution to a counter.
 pub fn validate_fragment(
     fragment: &Session,
     entry_dot: Dot,
@@ -59,7 +59,8 @@ pub fn validate_fragment(
     Ok(())
 }
 
-/// Checks that a state does not refer to local writes that this node never made.
+/// Checks that a session state from elsewhere does not claim to contain writes from this node that this node
+/// never made.
 pub fn check_no_forged_local_writes(
     state: &Session,
     local_writes: LocalWriteRange,
@@ -93,8 +94,8 @@ pub fn newest_hlc(session: &Session) -> u64 {
         .fold(session.birth.created.hlc.max(last_touch).max(lapsed), u64::max)
 }
 
-/// Returns whether `predicate` is true for any write ID in the session. The IDs of the global logouts that a
-/// login had seen are skipped, because those writes belong to another partition.
+/// Returns whether `predicate` is true for any write ID (dot) that the session stores. Ignores the global
+/// logouts that a login refers to, because their write IDs belong to another partition.
 fn has_matching_dot(session: &Session, predicate: impl Fn(Dot) -> bool) -> bool {
     let body = match &session.root {
         SessionState::Revoked(revocation) => return predicate(revocation.dot()),

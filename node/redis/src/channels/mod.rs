@@ -31,8 +31,8 @@ const SUBSCRIPTIONS_PER_CLIENT_MAX: usize = 1_024;
 /// The name of the keyspace event for an expired key.
 pub(super) const EXPIRED_EVENT: &str = "expired";
 
-/// How long this node keeps broadcasting published messages after another node last announced that it has
-/// subscribers, in timer ticks of 100 ms.
+/// How long another node's announcement that it has subscribers stays valid, in timer ticks of 100 ms. This
+/// node forwards published messages to the other nodes only while such an announcement is valid.
 const REMOTE_SUBSCRIBER_TTL_TICKS: u32 = 100;
 /// How often this node announces to the other nodes that it has subscribers, in timer ticks of 100 ms.
 const SUBSCRIBER_ANNOUNCEMENT_INTERVAL_TICKS: u32 = 20;
@@ -153,9 +153,9 @@ impl PubSubBroker {
         }
     }
 
-    /// Returns whether to deliver a message, which is `false` only for a duplicate of a recent `expired`
-    /// notification. Remembers each new `expired` notification. Duplicates occur because every node that has
-    /// set a key's TTL reports its expiry.
+    /// Returns `false` if the message repeats a recent `expired` keyspace notification, and `true` for every
+    /// other message. Records each new `expired` notification, so that its repeats are detected. Repeats
+    /// occur because every node that has set a key's TTL reports the key's expiry.
     fn should_deliver(&self, PubSubMessage { namespace, channel, payload }: &PubSubMessage) -> bool {
         let is_expiry = channel.starts_with(b"__keyevent@") && channel.ends_with(b":expired")
             || channel.starts_with(b"__keyspace@") && payload == EXPIRED_EVENT;
@@ -225,9 +225,9 @@ impl PubSubBroker {
         ))
     }
 
-    /// Removes a connection's subscriptions to `names`, or all of its subscriptions of `kind` if `names` is
-    /// empty. Returns one confirmation reply per name, or a single reply with a nil name if there are no
-    /// names.
+    /// Unsubscribes a connection from the channels or patterns in `names`. If `names` is empty, removes all
+    /// of its subscriptions of `kind`. Returns one confirmation reply per name. If `names` is empty and there
+    /// is no subscription to remove, returns one reply with a nil name.
     pub(super) fn unsubscribe(
         &self,
         subscriber: &mut Option<Subscriber>,

@@ -18,8 +18,9 @@ const QUEUED_MESSAGES_PER_SUBSCRIBER_MAX: usize = 1_024;
 /// The maximum work for matching one subscriber's patterns against one message, in steps of about one byte
 /// comparison each. A subscriber that needs more is disconnected, because matching delays the publisher.
 const GLOB_STEPS_PER_SUBSCRIBER_MAX: usize = 1 << 20;
-/// The reduced limit on glob matching work per subscriber. It applies to the remaining subscribers once the
-/// earlier subscribers have spent [`GLOB_MATCH_STEPS_MAX`] steps on the same message.
+/// The lower per-subscriber limit on glob matching steps, which applies to expensive messages. Once matching
+/// one message has taken [`GLOB_MATCH_STEPS_MAX`] steps in total, each subscriber that remains to be checked
+/// gets only this many steps.
 const REDUCED_GLOB_STEPS_PER_SUBSCRIBER_MAX: usize = 1 << 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,7 +99,8 @@ impl Mailbox {
 #[derive(Default)]
 pub(super) struct SubscriptionTable {
     mailboxes_by_channel: HashMap<Bytes, BTreeMap<i64, Arc<Mailbox>>>,
-    /// The mailbox and the patterns of each pattern subscriber, by connection ID.
+    /// The message queue and the glob patterns of each connection that has used `PSUBSCRIBE`, by connection
+    /// ID.
     patterns_by_connection: BTreeMap<i64, (Arc<Mailbox>, BTreeSet<Bytes>)>,
 }
 

@@ -77,7 +77,7 @@ fn deduplicates_expired_events_only_within_window() {
     assert_eq!(std::iter::from_fn(|| try_next_message(&mut subscriber)).count(), 2);
     channels.remove_subscriber(subscriber);
     channels.handle_broadcast(Broadcast::Listening, &[]);
-    assert!(!channels.has_no_subscribers(), "another node is to be told");
+    assert!(!channels.has_no_subscribers(), "a subscriber on another node must count");
     (0..REMOTE_SUBSCRIBER_TTL_TICKS).for_each(|_| channels.advance_timers());
     assert!(channels.has_no_subscribers());
 }

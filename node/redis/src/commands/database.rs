@@ -172,8 +172,8 @@ fn key_to_cursor(Key(key): Key) -> u64 {
     ((u128::from_be_bytes(key) >> (u128::BITS - SCAN_CURSOR_BITS)) as u64).max(1)
 }
 
-/// Converts a `SCAN` cursor to the highest storage key that starts with the cursor's bits. The scan resumes
-/// after this key.
+/// Converts a `SCAN` cursor to the storage key after which the scan resumes. A cursor contains only the
+/// leading bits of a storage key, so the remaining bits are filled with ones.
 fn cursor_to_key(cursor: u64) -> Key {
     let first = u128::from(cursor.min((1 << SCAN_CURSOR_BITS) - 1)) << (u128::BITS - SCAN_CURSOR_BITS);
     Key((first | u128::MAX >> SCAN_CURSOR_BITS).to_be_bytes())

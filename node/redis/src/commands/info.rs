@@ -146,9 +146,9 @@ impl ClientContext {
         fields
     }
 
-    /// Builds the `Logout_rules` section of the `INFO` reply. It counts this database's keys by their logout
-    /// rule, which decides whether a deleted key can be written again. Each key counts under the rule that
-    /// applied when it was created.
+    /// Builds the `Logout_rules` section of the `INFO` reply. The section shows how many of this database's
+    /// keys have each `after_delete` setting, which decides whether a deleted key can be written again. A key
+    /// is counted under the setting that applied when it was created.
     async fn build_logout_rules_section(&self) -> CommandResult<String> {
         let counted =
             self.server_state.key_service.count_keys(&self.acquire_permit("INFO", Role::Read)?).await?;

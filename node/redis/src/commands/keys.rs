@@ -86,8 +86,9 @@ pub(super) fn persist<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyC
     Ok(has_ttl.into())
 }
 
-/// Builds the reply of `TTL` or a similar command: the time from `since_ms` to the key's expiry, rounded to
-/// units of `unit_ms`. The reply is -1 if the key has no TTL, and -2 if the key does not exist.
+/// Builds the reply of `TTL`, `EXPIRETIME` or their millisecond variants. The reply is the key's expiry time
+/// minus `since_ms`, divided by `unit_ms` and rounded. It is -1 if the key has no TTL, and -2 if the key does
+/// not exist.
 fn build_ttl_reply<'t>(
     keys: &mut Transaction<'_>,
     name: &[u8],

@@ -251,8 +251,9 @@ impl Connection {
         Ok(replies.and_then(|mut replies| replies.pop()).unwrap_or(Reply::Nil))
     }
 
-    /// Runs the key commands and scripts in `commands` as one transaction, and returns their replies. Skips
-    /// all other commands. Returns `None` if a watched key has changed.
+    /// Runs the scripts and the commands that read or write keys as one atomic transaction, and returns their
+    /// replies. Skips all other entries of `commands`, such as `PUBLISH`. Returns `None` if a watched key has
+    /// changed.
     async fn run_atomically(
         &mut self,
         audit_name: &'static str,

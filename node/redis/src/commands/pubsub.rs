@@ -88,9 +88,10 @@ impl ClientContext {
 
     /// Builds a pub/sub message to publish, and checks its size.
     ///
-    /// A message normally belongs to the selected database's namespace. A message on a keyspace notification
-    /// channel belongs to the database in the channel name instead. Publishing it then requires access to
-    /// that database, so other tenants cannot forge its notifications.
+    /// Each message belongs to a database, and only clients with access to that database may publish or
+    /// receive it. This is normally the selected database. For a keyspace notification channel such as
+    /// `__keyevent@3__:del`, it is the database in the channel name, so that one tenant cannot forge
+    /// another's notifications.
     pub(super) fn build_pubsub_message(
         &self,
         channel: Bytes,

@@ -24,20 +24,22 @@ use crate::script::{self, Deadline, ScriptInvocation, TRANSACTION_RUN_TIME_MAX};
 /// The maximum total size of the messages that one transaction's scripts may publish, in bytes.
 const PUBLISHED_BYTES_PER_TRANSACTION_MAX: usize = 16 << 20;
 
-/// Runs the commands and scripts of one transaction. A transaction may run several times before it commits,
-/// so the runner keeps the remaining time budget and the fetched key listings between runs.
+/// Runs the commands and scripts of one transaction. A transaction may be rerun several times before it
+/// commits. Between runs, the runner keeps the remaining time budget, and the replies to the scripts' `KEYS`,
+/// `SCAN` and `DBSIZE` calls.
 pub(crate) struct TransactionRunner<'a> {
     client: &'a ClientContext,
     permit: &'a Permit<'a>,
-    /// The arguments and the reply of each `KEYS`, `SCAN` or `DBSIZE` call that a script has made. A script
-    /// cannot wait for such a reply, so the reply is fetched between two runs of the transaction.
+    /// The arguments and the reply of each `KEYS`, `SCAN` or `DBSIZE` call that a script has made. These
+    /// commands are async, and a script cannot await them. The runner therefore discards the script's run,
+    /// executes the command, and reruns the script with the reply cached here.
     fetched_key_listings: Vec<(Vec<Bytes>, Reply)>,
     key_listing_to_fetch: Option<(Command, Vec<Bytes>)>,
     /// The messages that scripts have published. They are sent only after the commit.
     messages_to_publish: Vec<PubSubMessage>,
     bytes_to_publish: usize,
-    /// The number of scripts in the current run of the transaction, plus the number of commands that they
-    /// have called. Each of them counts against the client's rate limit.
+    /// The number of scripts that have run, plus the number of Redis commands that they have called. This
+    /// total is charged to the client's rate limit. It is reset when the transaction is rerun.
     script_command_count: u64,
     run_time_left: Duration,
 }
@@ -66,9 +68,9 @@ impl<'a> TransactionRunner<'a> {
         }
     }
 
-    /// Runs the transaction's key commands and scripts in order, and returns their replies. If the
-    /// transaction has run before, the messages and counts of that run are discarded first. If this method
-    /// fails, the transaction must not be committed.
+    /// Runs the transaction's commands and scripts in order, and returns their replies. On a rerun, first
+    /// discards the previous run's pending pub/sub messages and its command count. If this method fails, the
+    /// transaction must not be committed.
     pub(super) fn run_commands(
         &mut self,
         keys: &mut Transaction<'_>,
@@ -99,9 +101,9 @@ impl<'a> TransactionRunner<'a> {
         self.key_listing_to_fetch.is_some()
     }
 
-    /// Runs the `KEYS`, `SCAN` or `DBSIZE` command that a script called during the last run of the
-    /// transaction, and stores the reply for the next run. Returns `false` if no script is waiting for such a
-    /// reply.
+    /// Runs the `KEYS`, `SCAN` or `DBSIZE` command that a script called but could not await. Caches the
+    /// reply, so that the script receives it when the transaction is rerun. Returns `false` if no such
+    /// command is pending.
     pub(super) async fn fetch_missing_key_listing(&mut self) -> CommandResult<bool> {
         let Some((command, parts)) = self.key_listing_to_fetch.take() else { return Ok(false) };
         let reply = self.client.run_database_command(command.spec().name, &borrow_args(&parts)).await;
@@ -112,8 +114,9 @@ impl<'a> TransactionRunner<'a> {
         check_reply_size(self.fetched_key_listings.iter().map(bytes).sum()).map(|()| true)
     }
 
-    /// Counts the commands that scripts called in the transaction's final run against the client's rate
-    /// limit. If the transaction was committed, also publishes the scripts' pub/sub messages.
+    /// Charges the client's rate limit for the scripts that the transaction ran, and for the commands that
+    /// they called. If the transaction was retried, only its last run counts. If it was committed, also
+    /// publishes the scripts' pub/sub messages.
     pub(super) fn finish_transaction(self, is_committed: bool) {
         // The permit has already counted one command.
         self.permit.caller().charge_rate_limit(self.script_command_count.saturating_sub(1));

@@ -128,8 +128,8 @@ pub(crate) enum CommandKind {
     KeyCommand(KeyCommand),
     /// `EVAL` or `EVALSHA`, which runs a script inside a transaction.
     Eval,
-    /// A command that operates on a whole database, such as `SCAN`, or on the script cache. It starts only
-    /// after all earlier commands of the connection have finished.
+    /// A command that operates on a whole database or on the script cache, such as `SCAN`, `INFO` or
+    /// `SCRIPT`. It starts only after all earlier commands of the connection have finished.
     Database,
     /// `MULTI`, `EXEC`, `DISCARD` or `WATCH`.
     Transaction,
@@ -155,7 +155,7 @@ type KeyCommandHandler = for<'t> fn(&'t mut Transaction<'_>, Args<'_>) -> KeyCom
 pub(crate) enum KeyPositions {
     FirstArgument,
     AllArguments,
-    /// Every second argument is a key, as in `MSET key value key value`.
+    /// The arguments alternate between keys and values, as in `MSET key value key value`.
     KeyValuePairs,
 }
 

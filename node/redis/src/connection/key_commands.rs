@@ -139,8 +139,8 @@ impl Connection {
         next
     }
 
-    /// Starts a command with any number of keys. First waits for each earlier command that uses one of the
-    /// same keys, unless both commands only read.
+    /// Starts a command that reads or writes any number of keys. First waits for the in-flight commands that
+    /// conflict with it. Two commands conflict if they share a key and at least one of them writes.
     pub(super) async fn start_key_command(
         &mut self,
         command: Command,

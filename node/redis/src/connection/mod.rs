@@ -59,8 +59,8 @@ pub(super) struct Connection {
     login_state: LoginState,
     /// Whether the client has authenticated since it connected or last sent `RESET`.
     has_authenticated: bool,
-    /// A token that is canceled when the client authenticates for the first time. This stops the login
-    /// timeout.
+    /// A one-time signal that the client has authenticated, which stops the login timeout. The signal is sent
+    /// by canceling this token.
     first_login_signal: CancellationToken,
     /// The memory that the read buffer, the unsent replies and the `MULTI` queue use, as counted against the
     /// node's limit for client buffers.

@@ -41,7 +41,8 @@ impl KeyUsage {
 /// The replies of one or more consecutive commands. They may not be available yet, because a command is still
 /// running or because its writes have not been acknowledged.
 struct ReplySegment {
-    /// `Ok` once the replies are available, or `Err` with the future that produces them.
+    /// The encoded replies (`Ok`), or the future that will produce them (`Err`). Here, `Err` means pending
+    /// and is not a failure.
     replies: Result<EncodedReplies, BoxFuture<'static, EncodedReplies>>,
     key_usage: KeyUsage,
     size_bytes: usize,
@@ -56,8 +57,11 @@ impl ReplySegment {
     }
 }
 
-/// The unsent replies of one connection, in command order. The oldest replies are in `ready_replies`,
-/// followed by `queued_segments`, and then by `newest_replies`.
+/// The unsent replies of one connection, in command order. A reply passes through up to three stages:
+///
+/// 1. `staged_replies` collects the replies of the latest commands.
+/// 2. `queued_segments` contains replies that wait for a running command or for a write acknowledgment.
+/// 3. `ready_replies` contains the replies that can be sent.
 #[derive(Default)]
 pub(super) struct ReplyPipeline {
     /// The encoded replies that can be sent now.
@@ -71,7 +75,8 @@ pub(super) struct ReplyPipeline {
 }
 
 impl ReplyPipeline {
-    /// Returns whether another command may start before the buffered replies are sent.
+    /// Returns whether the pipeline is below its size limits, so that the connection may start another
+    /// command. Otherwise, the connection must first send some replies.
     pub(super) fn has_capacity(&self) -> bool {
         self.ready_replies.len() + self.newest_replies.len() < REPLY_FLUSH_THRESHOLD_BYTES
             && self.queued_segments.len() < QUEUED_REPLY_SEGMENTS_MAX
@@ -97,8 +102,8 @@ impl ReplyPipeline {
         self.queued_segments.iter().any(|segment| segment.key_usage.conflicts_with(keys, writes))
     }
 
-    /// Moves `newest_replies` into the reply queue, so that later replies are sent after them. If those
-    /// replies report writes that have not been acknowledged yet, they stay in the queue until the
+    /// Moves the replies of the latest commands (`staged_replies`) to the end of the send queue. If those
+    /// commands made writes that the replicas have not acknowledged yet, the replies are not sent until the
     /// acknowledgment arrives.
     pub(super) fn enqueue_newest_replies(&mut self, service: &Arc<KeyService>) {
         if self.newest_replies.is_empty() {
@@ -135,7 +140,7 @@ impl ReplyPipeline {
         self.push_segment(ReplySegment { replies: Err(Box::pin(acknowledge)), key_usage, size_bytes });
     }
 
-    /// Queues a future for the reply of a command that runs in another task. `bytes` is the size of the
+    /// Queues a future for the reply of a command that runs in another task. `size_bytes` is the size of the
     /// command's arguments.
     pub(super) fn enqueue_pending_reply(
         &mut self,
@@ -153,8 +158,9 @@ impl ReplyPipeline {
         self.queued_segments.push_back(segment);
     }
 
-    /// Waits for each in-flight command that uses one of `keys`, unless both that command and the new command
-    /// only read. `writes` says whether the new command writes. `keys` must be sorted.
+    /// Waits for the in-flight commands that conflict with a new command on `keys`. Two commands conflict if
+    /// they share a key and at least one of them writes. `writes` is true if the new command writes. `keys`
+    /// must be sorted.
     pub(super) async fn wait_for_conflicting_commands(&mut self, keys: &[Key], writes: bool) {
         for segment in
             self.queued_segments.iter_mut().filter(|segment| segment.key_usage.conflicts_with(keys, writes))

@@ -27,15 +27,16 @@ use sojourn_service::service::keys::{
 
 use super::json::{join_object, split_object, take_members_in_order};
 
-/// The record attributes in which Sojourn stores a key's string value, JSON member order and name. JSON
-/// members and hash fields are never stored under these attribute names.
+/// The attribute names that Sojourn reserves in a key's record. They store the key's string value, the order
+/// of its JSON members, and the key's name. User data with one of these names, such as a hash field, is never
+/// stored under that name.
 const RESERVED_ATTRIBUTES: [&str; 3] =
     [STRING_VALUE_ATTRIBUTE, JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE];
 /// The prefix that marks an escaped hash field name. A field name that is empty, reserved or not UTF-8 is not
 /// a valid attribute name, so it is stored as this prefix followed by the name in base64url.
 const ESCAPED_FIELD_PREFIX: &str = "redis.field:";
-/// The maximum number of members in a JSON object that is stored with one attribute per member. A larger
-/// object is stored as one string.
+/// The maximum number of members in a JSON object whose members are stored separately, so that concurrent
+/// changes to them can merge. A larger object is stored as one string.
 const SPLIT_JSON_MEMBERS_MAX: usize = 200;
 
 pub(crate) type HashFields<'r> = BTreeMap<Cow<'r, [u8]>, Cow<'r, [u8]>>;
@@ -54,9 +55,9 @@ pub(crate) enum KeyContent<'r> {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecordFlags {
     pub(super) stores_key_name: bool,
-    /// Whether a write must be compared with the whole record to find the entries that it removes. This is
-    /// needed if the record stores a JSON object as separate members, or if concurrent writes have left
-    /// content of several Redis types.
+    /// Whether each write must compare the key's new content with the whole stored record, to find the stored
+    /// entries that it must remove. This is needed in two cases: the record stores a JSON object member by
+    /// member, or concurrent writes have left it with several Redis types, such as both a string and a hash.
     pub(super) needs_full_diff: bool,
 }
 
@@ -175,14 +176,15 @@ fn json_object_to_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
     Some(attributes.chain([(JSON_MEMBER_ORDER_ATTRIBUTE.into(), json(order))]).collect())
 }
 
-/// Converts a hash field to the record attribute that stores it. A UTF-8 value is marked as text, so that
-/// gRPC clients receive a string instead of raw bytes.
+/// Converts a hash field to the name and the value under which a record stores it. A UTF-8 value is marked as
+/// text, so that gRPC clients receive a string instead of raw bytes.
 pub(super) fn field_to_attribute(field: &[u8], value: &[u8]) -> (Name, Value) {
     let kind = if str::from_utf8(value).is_ok() { ValueKind::Text } else { ValueKind::Data };
     (field_to_attribute_name(field), Value { kind, bytes: Bytes::copy_from_slice(value) })
 }
 
-/// Returns the hash field's name if it can be used as an attribute name without escaping.
+/// Returns the hash field's name as a string, or `None` if the name must be escaped before it can be stored
+/// in a record.
 fn unescaped_attribute_name(field: &[u8]) -> Option<&str> {
     str::from_utf8(field).ok().filter(|name| {
         !name.is_empty() && !RESERVED_ATTRIBUTES.contains(name) && !name.starts_with(ESCAPED_FIELD_PREFIX)

@@ -27,8 +27,8 @@ pub(super) fn split_object(text: &[u8]) -> Option<ObjectMembers<'_>> {
 /// The name of an object member, and its value as JSON text.
 pub(super) type JsonMember<'a> = (&'a str, &'a [u8]);
 
-/// Removes from `members` each member whose name is in `order`, a JSON array of names. Returns the removed
-/// members in that order. `members` must be sorted by name.
+/// Removes the members that `order` names from `members`, and returns them in the order in which it names
+/// them. `order` is the text of a JSON array of member names. `members` must be sorted by name.
 pub(super) fn take_members_in_order<'a>(
     order: &str,
     members: &mut Vec<JsonMember<'a>>,
@@ -83,7 +83,7 @@ pub(super) fn may_be_json(value: &[u8]) -> bool {
     first.is_some_and(|first| matches!(first, b'{' | b'[' | b'"' | b'-' | b'0'..=b'9' | b't' | b'f' | b'n'))
 }
 
-/// A member name that borrows from the input unless it contains an escape sequence.
+/// The name of a JSON object member. It borrows from the JSON text, unless it contains an escape sequence.
 #[derive(Deserialize)]
 struct MemberName<'a>(#[serde(borrow)] Cow<'a, str>);
 

@@ -31,8 +31,9 @@ pub(crate) struct TransactionKey<'r> {
 pub(super) struct StoredKeyState<'r> {
     pub(super) status: KeyStatus,
     pub(super) generation: Generation,
-    /// Whether the key's record can be reused after the key is deleted or expires. `false` if the record must
-    /// stay readable for the previous release, whose data format does not support reuse.
+    /// Whether the same storage record can be used again if the key is recreated after a delete or an expiry.
+    /// `false` if nodes of the previous release must still be able to read the record, because they cannot
+    /// decode a reused record.
     pub(super) is_record_reusable: bool,
     /// The key's encoded record, or `None` if the key is not live, for example because it has expired or was
     /// deleted. The record can be present but empty, if its last hash field or set member was removed.
@@ -41,8 +42,9 @@ pub(super) struct StoredKeyState<'r> {
     pub(super) has_ttl: bool,
     pub(super) record_flags: RecordFlags,
     pub(super) principal: &'r str,
-    /// The time at which the key expires even if its TTL is extended, in milliseconds since the Unix epoch.
-    /// For an absent key, this is the latest such deadline that the key may get when it is created.
+    /// The end of the key's maximum lifetime, in milliseconds since the Unix epoch. The key expires at this
+    /// time even if its TTL is extended. If the key does not exist, this is an upper bound for the deadline
+    /// that it gets when it is created.
     pub(super) absolute_deadline_ms: Option<u64>,
 }
 
@@ -57,8 +59,9 @@ pub(super) struct KeyChanges {
     /// The names of the hash fields or set members that were written or removed.
     pub(super) changed_fields_or_members: BTreeSet<Bytes>,
     pub(super) is_ttl_changed: bool,
-    /// Whether the transaction made the key expire by setting its expiry time in the past. Unlike a delete,
-    /// this does not count as a logout.
+    /// Whether the transaction expired the key by setting its expiry time in the past. This is tracked
+    /// separately from a delete, because only a delete counts as a session logout, which can block later
+    /// writes to the key.
     pub(super) has_expired: bool,
     pub(super) is_deleted: bool,
     /// Whether the key had content when it was deleted.
@@ -112,8 +115,9 @@ impl<'r> TransactionKey<'r> {
         Ok(())
     }
 
-    /// Records that a read command used the key. A read after the transaction's own write is ignored, because
-    /// it does not see the stored state.
+    /// Records that a command read the key's stored value, which is later used to detect stale writes. Does
+    /// nothing if the transaction has already written the key, because the command then read the
+    /// transaction's own value.
     pub(crate) fn mark_as_read(&mut self) {
         self.edits.was_read_before_write |= !self.edits.is_content_written;
     }
@@ -164,7 +168,7 @@ impl<'r> TransactionKey<'r> {
     }
 
     /// Sets the key's expiry time, or removes its TTL if `at_ms` is `None`. If the namespace has a maximum
-    /// TTL, the key expires no later than that in either case. A time in the past expires the key
+    /// TTL, the expiry is capped at that TTL, even if `at_ms` is `None`. A time in the past expires the key
     /// immediately.
     pub(crate) fn set_expiry(&mut self, at_ms: Option<u64>) {
         let KeyRequestContext { now_ms, limits, .. } = self.key_context;
@@ -276,7 +280,8 @@ impl<'r> TransactionKey<'r> {
         removed
     }
 
-    /// Deletes the key, and returns whether it existed. For a session key, a delete is a logout.
+    /// Deletes the key, and returns whether it existed. If the key stores a web session, this logs the
+    /// session out.
     pub(crate) fn delete(&mut self) -> bool {
         let existed = self.take_for_rename().is_some();
         self.edits.emits_del_event |= existed;
@@ -291,7 +296,7 @@ impl<'r> TransactionKey<'r> {
         Some((self.take_content()?, expires_at_ms))
     }
 
-    /// Replaces the key's content and expiry time with those of a renamed key.
+    /// Replaces the key's content and expiry time. `RENAME` calls this on its destination key.
     pub(crate) fn replace_from_rename(&mut self, content: KeyContent<'r>, expires_at_ms: Option<u64>) {
         self.begin_write();
         self.edits.is_content_replaced = true;

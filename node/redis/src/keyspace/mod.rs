@@ -34,9 +34,9 @@ use super::protocol::Reply;
 
 /// The maximum total size of the values that one command or transaction may return, in bytes.
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// The maximum amount of data that one script or `MULTI` block may pass to its commands, in bytes. If a
-/// command lengthens a string by more than the size of its arguments, the excess counts too, because a short
-/// `SETRANGE` command can generate megabytes.
+/// The maximum total size of the command arguments in one script or `MULTI` block, in bytes. If a command
+/// grows a string by more bytes than its arguments contain, the growth is counted instead. Otherwise, a short
+/// `SETRANGE` command could generate megabytes without being counted.
 const TRANSACTION_INPUT_BYTES_MAX: usize = 64 << 20;
 
 pub(super) fn check_reply_size(bytes: usize) -> CommandResult<()> {
@@ -89,8 +89,8 @@ impl<'r> Transaction<'r> {
         })
     }
 
-    /// Creates a transaction on one key that is not loaded yet. The caller loads the key inside the
-    /// transaction, because the key's state is a large struct and moving it would slow down `GET`.
+    /// Creates a transaction for a single key, without loading the key's stored state. The caller must load
+    /// that state afterward. Loading it in place avoids moving a large struct, which would slow down `GET`.
     #[inline(always)]
     pub(super) fn for_single_key(name: &'r [u8], key_context: &'r KeyRequestContext<'r>) -> Self {
         let keys = SmallVec::from_buf([TransactionKey::new_absent(name, key_context)]);
@@ -145,9 +145,9 @@ impl<'r> Transaction<'r> {
         Ok(())
     }
 
-    /// Runs one command of a script or `MULTI` block, and counts its reply against the reply size limit. Any
-    /// reply bytes that the command itself counted while it ran are subtracted first, so that no value is
-    /// counted twice.
+    /// Runs one command of a script or `MULTI` block, and adds the size of its reply to the transaction's
+    /// total. Fails if the total exceeds the reply size limit. Some commands add to that total themselves
+    /// while they run. Their additions are undone, so that no reply is counted twice.
     pub(super) fn run_and_charge_reply(
         &mut self,
         run: impl FnOnce(&mut Self) -> CommandResult<Reply>,
@@ -170,8 +170,8 @@ impl<'r> Transaction<'r> {
         self.undeclared_keys.is_empty()
     }
 
-    /// Returns the writes to commit, or the undeclared keys that must be loaded before the transaction is
-    /// rerun.
+    /// Returns the storage writes that commit the transaction. If a script used keys that it did not declare,
+    /// returns their names instead, so that the caller can load them and rerun the transaction.
     pub(super) fn finish(self, planner: &mut WritePlanner<'_>) -> HandlerOutcome {
         if !self.are_all_used_keys_loaded() {
             return HandlerOutcome::NeedsMoreKeys(self.undeclared_keys.into_keys().collect());

@@ -22,13 +22,13 @@ use super::principal::{extract_principal_from_hash_field, extract_principal_from
 use super::read_history::ReadHistory;
 use crate::rules::{KeyFamilyCounter, KeyRules};
 
-/// Maps the tags 1, 2 and 3 to logout rules, which decide whether a deleted key can be written again. When a
-/// key is created, its record stores the tag of its rule. Tag 0 marks keys that were created before data
-/// format 6.
+/// The rules for whether a deleted key can be written again, in the order of their numeric codes 1, 2 and 3.
+/// When a key is created, its record stores the code of its rule. Keys that were created before on-disk
+/// format version 6 have the code 0.
 pub(crate) const LOGOUT_RULES_BY_TAG: [AfterDelete; 3] =
     [AfterDelete::Always, AfterDelete::IfSeenAbsent, AfterDelete::Never];
-/// The maximum space in a record that the markers for removed hash fields and set members may use, in bytes.
-/// Above this limit, the next write compacts the record by rewriting it without the markers.
+/// The maximum size of the tombstones that removed hash fields and set members leave in one record, in bytes.
+/// Above this limit, the next write compacts the record by rewriting it without those tombstones.
 const REMOVAL_MARKER_BYTES_MAX: usize = 32 << 10;
 /// The maximum length of a stored key name, in bytes. A key with a longer name does not appear in `KEYS` and
 /// `SCAN`.
@@ -37,21 +37,22 @@ const STORED_KEY_NAME_BYTES_MAX: usize = 64 << 10;
 /// The side effects to apply after a transaction has committed.
 #[derive(Debug, Default)]
 pub(crate) struct CommitEffects {
-    /// One entry for each stale write that was discarded because its key had been deleted or logged out. The
-    /// entry is the rule that applied, for the metrics and the log.
+    /// The reason for each write that was discarded because its key had been deleted or its user logged out.
+    /// The reason is the `after_delete` setting that forbade the write. It is reported in the metrics and the
+    /// log.
     pub(crate) rules_of_discarded_writes: Vec<AfterDelete>,
     pub(crate) deleted_keys: Vec<Bytes>,
     /// The names of the keys whose TTL was set, with their expiry times in milliseconds since the Unix epoch.
     pub(crate) expiring_keys: Vec<(Bytes, u64)>,
 }
 
-/// Converts a transaction's in-memory changes to storage writes. Discards stale writes that would bring back
-/// a logged-out session, as each key's logout rule specifies.
+/// Converts a transaction's in-memory changes to storage writes. Depending on a key's `after_delete` setting,
+/// it discards a write that would bring back a logged-out session.
 pub(crate) struct WritePlanner<'a> {
     pub(crate) key_rules: &'a KeyRules,
     pub(crate) key_family_counter: &'a Mutex<KeyFamilyCounter>,
-    /// The version of each key that this connection last read. The `if_seen_absent` logout rule uses it to
-    /// discard a write if the key was deleted after that read.
+    /// The version of each key that this connection last read. For keys with `after_delete =
+    /// "if_seen_absent"`, a write is discarded if the key was deleted after this connection read it.
     pub(crate) read_history: &'a Mutex<ReadHistory>,
     pub(crate) selected_database: u32,
     /// Whether to collect keyspace notifications. They are needed only if some client is subscribed.
@@ -61,8 +62,10 @@ pub(crate) struct WritePlanner<'a> {
 
 impl WritePlanner<'_> {
     /// Returns the storage write for the transaction's changes to `key`, or `None` if there is nothing to
-    /// write. If the key's logout rule is `if_seen_absent`, also records what the connection saw of the key,
-    /// so that a later stale write can be detected.
+    /// write.
+    ///
+    /// For keys with `after_delete = "if_seen_absent"`, also records which version of the key this connection
+    /// read. The connection's later write is then discarded if the key was deleted in between.
     #[inline]
     pub(super) fn plan_key(&mut self, key: &mut TransactionKey<'_>) -> Option<KeyWrite> {
         let edits = &key.edits;
@@ -139,8 +142,9 @@ impl WritePlanner<'_> {
         })
     }
 
-    /// Checks whether this write is a stale write to a deleted or logged-out key. If so, returns the logout
-    /// rule that requires discarding it. Returns `None` if the write is allowed, which a delete always is.
+    /// Checks whether this write must be discarded because it would bring back a deleted or logged-out key.
+    /// If so, returns the key's `after_delete` setting, which forbids the write. Returns `None` if the write
+    /// is allowed. Deletes are always allowed.
     fn find_rule_that_discards_write(
         &self,
         key: &TransactionKey<'_>,
@@ -312,8 +316,9 @@ impl WritePlanner<'_> {
     }
 }
 
-/// Returns why this write must start a new generation, which replaces the key's whole record. For example,
-/// the key may be new or need compaction. Returns `None` if the write can update the existing record.
+/// Returns the reason why this write must replace the key's whole record with a fresh version (a new
+/// *generation*). For example, the key may be new, or its record may need compaction. Returns `None` if the
+/// write can update the existing record.
 fn new_generation_cause(
     key: &TransactionKey<'_>,
     content: &KeyContent<'_>,
@@ -346,15 +351,17 @@ fn new_generation_cause(
     }
 }
 
-/// Returns whether a string key's record needs compaction, because the markers for removed JSON members or
-/// hash fields take more than `REMOVAL_MARKER_BYTES_MAX` bytes.
+/// Returns whether the record of a string key needs compaction, because its tombstones exceed
+/// `FIELD_TOMBSTONE_BYTES_MAX`. A string key can have tombstones if it stores a JSON object member by member,
+/// or if it used to be a hash.
 fn has_excess_removal_markers(key: &TransactionKey<'_>, record: &Bytes) -> bool {
     (key.stored_state.record_flags.needs_full_diff || key.edits.is_content_replaced)
         && record.len() > sum_attribute_bytes(record, |_| true) + REMOVAL_MARKER_BYTES_MAX
 }
 
-/// Returns the stored size of the hash fields that this write overwrites or removes, in bytes. The compaction
-/// check needs this size so that it does not mistake those fields for wasted space.
+/// Returns the number of bytes that `record` uses for the hash fields that this write overwrites or removes.
+/// The caller excludes these bytes when it estimates the record's wasted space, so that an ordinary overwrite
+/// does not trigger a compaction.
 fn changed_field_bytes(key: &TransactionKey<'_>, record: &Bytes) -> usize {
     sum_attribute_bytes(record, |name| key.edits.changed_fields_or_members.contains(name.as_bytes()))
 }
@@ -417,8 +424,8 @@ fn changes_to_update_content(
     }
 }
 
-/// Returns the changes that replace all of the record's content. JSON members whose values are unchanged are
-/// omitted.
+/// Returns the changes that write `content` and remove all other content from the key's record. If a JSON
+/// object is stored member by member, members whose values are unchanged are not rewritten.
 fn changes_to_replace_content(
     key: &TransactionKey<'_>,
     content: Option<KeyContent<'_>>,
@@ -460,8 +467,8 @@ fn changes_to_set_members(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
     Changes { change_sets: change.into_iter().collect(), ..Changes::default() }
 }
 
-/// Returns the new authentication state to write, or `None` if `principal` is missing, invalid, or the same
-/// user that the record already stores.
+/// Builds the authentication state that records `principal` as the session's logged-in user. Returns `None`
+/// if `principal` is missing or invalid, or if the session already belongs to that user.
 fn auth_block_if_user_changed(key: &TransactionKey<'_>, principal: Option<String>) -> Option<AuthBlock> {
     build_auth_block(key, principal.filter(|name| name != key.stored_state.principal)?)
 }

@@ -7,16 +7,18 @@ use std::collections::BTreeMap;
 use sojourn_model::session::Generation;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-/// The number of most recently read keys that a connection is guaranteed to remember, in order to detect
-/// stale writes. A typical web request reads only one key.
+/// The minimum number of recently read keys that each connection remembers. The history is used to detect
+/// that a key was deleted between the connection's read and its write. A typical web request reads only one
+/// key.
 const REMEMBERED_KEYS_MIN: usize = 1_024;
 
-/// The generation (version) of each key at the time when one connection last read it.
+/// The keys that one connection has recently read, each with the version (generation) that the connection
+/// saw.
 #[derive(Debug, Default)]
 pub(crate) struct ReadHistory {
     recent_reads: BTreeMap<u128, Generation>,
-    /// The entries that `recent_reads` contained when it last became full. The oldest entries are evicted by
-    /// dropping this whole map, which is cheaper than tracking the age of each entry.
+    /// The older part of the read history. When `recent_reads` becomes full, it replaces this map. This
+    /// evicts the oldest reads in bulk, which is cheaper than tracking the age of each entry.
     older_reads: BTreeMap<u128, Generation>,
 }
 

@@ -41,7 +41,8 @@ pub(crate) struct CommandReader {
     /// The fully parsed commands that have not been executed yet. Each command is a range of indexes into
     /// `argument_ranges`.
     complete_commands: VecDeque<Range<usize>>,
-    /// The index in `argument_ranges` of the first entry of the command that is still being received.
+    /// The index in `argument_ranges` at which the partially received command starts. All earlier entries
+    /// belong to complete commands.
     partial_command_start_index: usize,
     /// The number of arguments that have yet to be parsed for the command that is still being received.
     missing_argument_count: usize,
@@ -66,11 +67,11 @@ impl<'a> RawCommand<'a> {
 }
 
 impl CommandReader {
-    /// Drops the bytes of the consumed commands from the buffer, and calls the closure `receive` to append
-    /// new input. Must be called only after all complete commands have been consumed.
+    /// Drops the bytes of the consumed commands from the buffer, and then calls the closure `receive` to
+    /// append new input. All complete commands must have been consumed before this call.
     ///
-    /// If no input is left afterward, the buffer is freed. Idle connections therefore need no buffer, and
-    /// active connections reuse the same few allocations, which stay in the CPU cache.
+    /// If the buffer is empty afterward, it is freed. Idle connections therefore need no buffer. Active
+    /// connections get the same few freed blocks from the allocator, and those blocks stay in the CPU cache.
     pub(crate) fn receive_input<T>(&mut self, receive: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let consumed = self.argument_ranges.first().map_or(self.parse_offset, |part| part.start);
         if consumed > 0 {

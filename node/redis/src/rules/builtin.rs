@@ -20,8 +20,8 @@ use super::id_format::{
 /// The number of bytes at the start of a value that are searched for the JSON structure of a known session
 /// library.
 const VALUE_SEARCH_BYTES_MAX: usize = 1024;
-/// The minimum length of the ID at the end of a key name. Only if a key ends with such an ID is its value
-/// checked for the JSON structure of a known session library.
+/// The minimum length of a session ID at the end of a key name. If a key name does not end with such an ID,
+/// the key's value is not inspected to detect which session library wrote it.
 const TRAILING_SESSION_ID_LEN_MIN: usize = 24;
 
 const EXPRESS_KEY_PREFIX: &[u8] = b"sess:";
@@ -34,7 +34,7 @@ pub(super) enum SessionLibrary {
     AspNetTicketStore,
     BetterAuth,
     Django,
-    /// express-session and @fastify/session, which use the same Redis stores.
+    /// The Node.js libraries express-session and @fastify/session, which use the same Redis stores.
     Express,
     Flask,
     Koa,
@@ -43,7 +43,7 @@ pub(super) enum SessionLibrary {
     MediaWiki,
     /// The session handler of phpredis, which Nextcloud also uses.
     Php,
-    /// The Redis stores of Rack and Rails.
+    /// The Redis session stores of the Ruby frameworks Rack and Rails.
     Rack,
     GoScs,
     Spring,
@@ -148,9 +148,9 @@ fn detect_by_suffix(name: &[u8]) -> Option<SessionLibrary> {
     }
 }
 
-/// Returns whether `name` is a Rack session key, such as `shop:2::` followed by the SHA-256 hash of the
-/// session ID. The `2` is the version of Rack's ID format, so a name with `v2::` or `42::` in its place does
-/// not match.
+/// Returns whether `name` is a session key of Ruby's Rack. Such a key consists of a prefix such as `shop:`,
+/// the format version `2::`, and the SHA-256 hash of the session ID. Names that only resemble this format,
+/// such as those with `v2::` or `42::`, do not match.
 fn is_rack_key(name: &[u8]) -> bool {
     let Some((head, digest)) = split_off_suffix(name, 64) else { return false };
     let Some(namespace) = head.strip_suffix(b"2::") else { return false };
@@ -195,7 +195,8 @@ fn detect_by_json_structure(name: &[u8], value: &[u8]) -> Option<SessionLibrary>
     }
 }
 
-/// Returns whether `value` starts with the flat `cookie` object that express-session serializes first.
+/// Returns whether `value` starts like a session of the express-session library: JSON whose first member is a
+/// `cookie` object that contains `originalMaxAge`.
 fn has_express_cookie(value: &[u8]) -> bool {
     let members =
         value.strip_prefix(br#"{"cookie":{"#).and_then(|rest| rest.split(|byte| *byte == b'}').next());

@@ -60,8 +60,9 @@ impl KeyRules {
         }
     }
 
-    /// Returns whether the configuration explicitly sets `after_delete` for a prefix of this key. The result
-    /// is also `true` if it sets the default value, `always`.
+    /// Returns whether the configuration explicitly sets `after_delete` for a prefix of this key. That
+    /// setting decides whether a deleted key can be written again. Explicitly setting it to its default,
+    /// `always`, also counts.
     pub(crate) fn has_configured_logout_rule(&self, name: &[u8]) -> bool {
         self.logout_rules.get(name).is_some()
     }
@@ -72,9 +73,9 @@ impl KeyRules {
         self.json_merge_flags.get(name).is_some_and(|merges| *merges)
     }
 
-    /// Returns the field path at which the key's content stores the logged-in user's name, or an empty path
-    /// if none is known. The first path element is a top-level member or a hash field. `value` is the key's
-    /// string value, or `None` for a hash.
+    /// Returns the nested field names that lead to the logged-in user's name within the key's content, such
+    /// as `["passport", "user"]`. Returns an empty path if the location is unknown. For a hash, the first
+    /// name is a hash field. `value` is the key's string value, or `None` for a hash.
     pub(crate) fn principal_path(&self, name: &[u8], value: Option<&[u8]>) -> &[String] {
         match self.principal_paths.get(name) {
             Some(configured) => configured,
@@ -83,8 +84,8 @@ impl KeyRules {
     }
 
     /// Returns whether the key's name is stored in its record, so that `KEYS` and `SCAN` can return it. The
-    /// first matching prefix in the configuration decides. A longer prefix can therefore exclude some keys
-    /// from a shorter prefix that follows it.
+    /// `listed` setting of the first configured prefix that matches the key decides. For example, an entry
+    /// for `app:secret:` overrides a later entry for `app:`.
     pub(crate) fn stores_key_name(&self, name: &[u8]) -> bool {
         self.store_name_flags.get(name).is_some_and(|listed| *listed)
     }
@@ -105,7 +106,8 @@ impl KeyRules {
     }
 }
 
-/// The values of one per-key setting, each with the key prefix that it applies to, in configuration order.
+/// A lookup table from key prefixes to the values of one configuration setting. The entries are in
+/// configuration order, and the first prefix that matches a key wins.
 struct PrefixTable<T>(Vec<(String, T)>);
 
 impl<T> PrefixTable<T> {

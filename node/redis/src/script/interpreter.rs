@@ -16,9 +16,9 @@ const COMMANDS_PER_SCRIPT_MAX: usize = 10_000;
 /// The maximum size of a script's source code, in bytes. The limit bounds the compile time, because
 /// compilation cannot be interrupted and takes quadratic time for long chains of `elseif` or `break`.
 const SCRIPT_SOURCE_BYTES_MAX: usize = 256 << 10;
-/// The maximum heap size, in bytes, at which a Lua interpreter is kept for the next script. A larger
-/// interpreter is dropped. This bounds its cache of compiled scripts, and the garbage that counts against the
-/// next script's memory limit.
+/// The maximum heap size of a Lua interpreter that is reused for the next script, in bytes. An interpreter
+/// with a larger heap is dropped. This bounds the interpreter's cache of compiled scripts. It also prevents
+/// leftover garbage from using up the next script's memory limit.
 const REUSED_INTERPRETER_HEAP_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {

@@ -23,8 +23,8 @@ pub(super) fn to_command_argument(value: &Value) -> Option<Vec<u8>> {
     }
 }
 
-/// Returns the value of a Lua number. Lua 5.1 has one number type, but mlua exposes it as either an integer
-/// or a float.
+/// Returns a Lua number as an `f64`, or `None` if `value` is not a number. Lua 5.1 has one number type, but
+/// mlua exposes it as either an integer or a float.
 pub(super) fn as_number(value: &Value) -> Option<f64> {
     match value {
         Value::Integer(number) => Some(*number as f64),

@@ -66,7 +66,7 @@ impl Decoder {
         let mut fragments_bytes = 0;
         for (header, key) in headers.into_iter().zip(keys) {
             let entry = self.decode_entry(reader, &header, key)?;
-            // Expanding a shape adds bytes that are not in the body, so the limit is checked again here.
+            // Expanding a template adds bytes that are not in the body, so the limit is checked again here.
             fragments_bytes += entry.fragment.len() as u64;
             check_size_limit("bytes", fragments_bytes, limits.raw_bytes_max)?;
             entries.push(entry);
@@ -127,8 +127,8 @@ impl Decoder {
         Ok(fragment)
     }
 
-    /// Updates the link's compression state for a fragment that was sent in full, so that it keeps matching
-    /// the encoder's state. Returns the fragment unchanged.
+    /// Adds a log entry's payload that was sent in full to the link's compression history, so that the
+    /// history keeps matching the encoder's. Returns the payload unchanged.
     fn update_history_for_full_fragment(&mut self, fragment: Bytes, seq: u64) -> Bytes {
         if let Some((shape, fields)) = split_fragment(&fragment, seq) {
             self.compression_history.last_timestamp_hlc = fields.timestamp_hlc;
@@ -172,8 +172,9 @@ struct EntryHeader {
     origin: Origin,
     seq_delta: u64,
     shape_id: Option<u64>,
-    /// The length of the entry's fragment in bytes. If the entry has a `shape_id`, this is only the length of
-    /// its last value. `None` for the batch's last entry, which extends to the end of the batch.
+    /// The length of the entry's payload in bytes. For a payload that was compressed with a template, it is
+    /// the length of the last attribute value. `None` for the batch's last entry, which extends to the end of
+    /// the batch.
     length_bytes: Option<usize>,
 }
 

@@ -60,8 +60,8 @@ impl Encoder {
         out
     }
 
-    /// Encodes `entries` as an uncompressed batch body. Returns a flag and the body. The flag is `true` if
-    /// the body starts with a table of the entries' origins.
+    /// Encodes `entries` as an uncompressed batch body. The returned flag is `true` if the body starts with a
+    /// table of the nodes that wrote the entries.
     fn encode_body(&mut self, entries: &[Arc<LogEntry>]) -> (bool, Vec<u8>) {
         let origins = assign_origin_indexes(entries, self.context.sender);
         let bytes: usize = entries.iter().map(|entry| entry.fragment.len() + 24).sum();
@@ -104,10 +104,10 @@ impl Encoder {
         (has_table, out)
     }
 
-    /// Appends the entry's fragment to `out`. If the receiver has cached the fragment's shape (the structure
-    /// that it shares with similar fragments), appends only the fields that vary.
+    /// Appends the log entry's payload to `out`. If the receiver has cached a template that matches the
+    /// payload, appends only the values for the template's placeholders.
     ///
-    /// Returns the shape ID, if one was used, and the length to write in the entry's header.
+    /// Returns the template ID, if one was used, and the length to write in the entry's header.
     fn encode_fragment(&mut self, out: &mut Vec<u8>, entry: &LogEntry) -> (Option<u64>, usize) {
         if let Some((shape, fields)) = split_fragment(&entry.fragment, entry.seq) {
             let previous_hlc =
@@ -116,8 +116,8 @@ impl Encoder {
                 entry_fields::write_variable_fields(out, &shape, &fields, previous_hlc);
                 return (Some(shape_id), fields.attribute_values.last().map(Bytes::len).unwrap_or_default());
             }
-            // The decoder derives the same shape from the full fragment below, so the shape needs no message
-            // of its own.
+            // The decoder derives the same template from the full fragment below, so the template needs no
+            // message of its own.
             self.compression_history.cache_shape(shape);
         }
         out.extend_from_slice(&entry.fragment);

@@ -1,5 +1,5 @@
-//! Encodes a fragment's per-entry fields: the timestamps, sequence numbers and values that are not part of
-//! its shape.
+//! Encodes the timestamps, sequence numbers and values that fill the placeholders of a cached template.
+//! Together with the template, they make up the payload (fragment) of one log entry.
 //!
 //! ```text
 //! fields = stamp age last_seen? seen* value*
@@ -8,7 +8,7 @@
 //! age    = ms << 1 | has_counter, counter?      time from the session's creation to the stamp
 //! ```
 //!
-//! `stamp` is relative to the previous timestamp on the link. `last_seen_byte_range` is relative to `stamp`, and
+//! `stamp` is relative to the previous timestamp on the link. `last_seen` is relative to `stamp`, and
 //! zigzag-encoded. Each value is prefixed with its length, except for the last value, whose length is in the
 //! entry's header.
 
@@ -24,8 +24,8 @@ const WALL_CLOCK_MS_MASK: u64 = (1 << 48) - 1;
 /// timestamps.
 const SINGLE_VARINT_TIMESTAMP_DELTA_MAX: u64 = 0x3fff;
 
-/// Appends the timestamps, sequence numbers and values of one fragment to `out`. The timestamp is encoded
-/// relative to `previous_hlc`, the last timestamp sent on the link.
+/// Appends to `out` the timestamps, sequence numbers and values that fill the placeholders of `template`. The
+/// timestamp is encoded relative to `previous_hlc`, the last timestamp sent on the link.
 pub(super) fn write_variable_fields(
     out: &mut Vec<u8>,
     shape: &FragmentShape,
@@ -50,8 +50,8 @@ pub(super) fn write_variable_fields(
     }
 }
 
-/// Reads the timestamps, sequence numbers and values that [`write_variable_fields`] wrote. The last value has
-/// `length` bytes, or extends to the end of the input if `length` is `None`.
+/// Reads the timestamps, sequence numbers and values that [`write_placeholder_values`] wrote. The last value
+/// has `length` bytes, or extends to the end of the input if `length` is `None`.
 pub(super) fn read_variable_fields(
     reader: &mut Reader,
     shape: &FragmentShape,
@@ -103,8 +103,8 @@ fn read_timestamp(reader: &mut Reader, previous_hlc: u64) -> Result<u64, ReadErr
     Ok(wall_ms << 16 | read_optional_counter(reader, head & 2 != 0)?)
 }
 
-/// Appends `number` as a varint, followed by `counter` unless it is zero. The bit at position `bit` of
-/// `number` must be clear, because this function sets it to signal that a counter follows.
+/// Appends `number` as a varint, followed by the logical `counter` of an HLC timestamp unless it is zero. Bit
+/// `presence_bit` of `number` must be clear, because this function sets it to signal that a counter follows.
 fn write_varint_with_optional_counter(out: &mut Vec<u8>, number: u64, bit: u32, counter: u64) {
     varint::write_varint(out, number | u64::from(counter != 0) << bit);
     if counter != 0 {

@@ -8,20 +8,20 @@ use std::collections::BTreeMap;
 use sojourn_model::session::codec::FragmentShape;
 use sojourn_model::session::{Origin, Partition};
 
-/// The maximum number of fragment shapes that a link caches. A shape is the structure that similar fragments
-/// share, such as their attribute names. A full cache takes at most 1 MiB, and about 100 KiB with typical
-/// attribute names.
+/// The maximum number of templates that a link caches for compression. A template contains the bytes that
+/// similar writes share, such as their attribute names. A full cache takes at most 1 MiB, and about 100 KiB
+/// with typical attribute names.
 const CACHED_SHAPES_MAX: usize = 1024;
 
-/// The maximum number of (origin, partition) pairs whose last sequence number is cached.
+/// The maximum number of cached sequence numbers. One is cached per partition and origin (writing node).
 const CACHED_SEQUENCE_NUMBERS_MAX: usize = 32_768;
 
-/// The recent timestamps, sequence numbers and fragment structures that are used to compress the batches in
-/// one direction of a link.
+/// The recent timestamps, sequence numbers and payload templates that are used to compress the batches in one
+/// direction of a link.
 #[derive(Default)]
 pub(super) struct CompressionHistory {
-    /// The hybrid logical clock timestamp from which the next fragment's timestamp is delta-encoded. Only
-    /// fragments that `split_fragment` can split update it.
+    /// The hybrid logical clock timestamp from which the next log entry's timestamp is delta-encoded. Entries
+    /// that cannot be compressed with a template do not update it.
     pub(super) last_timestamp_hlc: u64,
     last_seq_by_origin_and_partition: BTreeMap<(Origin, Partition), u64>,
     shapes_by_id: Vec<FragmentShape>,
@@ -30,8 +30,8 @@ pub(super) struct CompressionHistory {
 }
 
 impl CompressionHistory {
-    /// Records the latest sequence number of `origin` in `partition`. Returns the previous one, or 0 if none
-    /// is cached.
+    /// Records `seq` as the latest sequence number of the writing node `origin` in `partition`. Returns the
+    /// previous number, or 0 if none is cached.
     pub(super) fn replace_last_seq(&mut self, origin: Origin, partition: Partition, seq: u64) -> u64 {
         // Both ends clear the cache at the same entry, so they keep computing deltas from the same base.
         if self.last_seq_by_origin_and_partition.len() >= CACHED_SEQUENCE_NUMBERS_MAX
@@ -55,8 +55,8 @@ impl CompressionHistory {
         self.shapes_by_id.get(usize::try_from(id).ok()?)
     }
 
-    /// Caches a fragment's structure, so that later fragments with the same structure can refer to it by ID.
-    /// Evicts the oldest entry if the cache is full.
+    /// Caches a payload template, so that later log entries that match it can refer to it by ID. Evicts the
+    /// oldest template if the cache is full.
     pub(super) fn cache_shape(&mut self, shape: FragmentShape) {
         if self.ids_by_shape.contains_key(&shape) {
             return;

@@ -1,12 +1,12 @@
 //! The wire format for batches of log entries that nodes send to each other.
 //!
 //! ```text
-//! batch   = start raw_bytes? body         body is a zstd frame if the compressed flag is set
+//! batch   = start raw_bytes? body           body is a zstd frame if the compressed flag is set
 //! start   = 1 byte: version (high 4 bits), relay, compressed, has_table
 //! body    = table? header* key* content*
-//! table   = count (replica incarnation)*  origins 1..; origin 0 is the sender
-//! header  = flags seq shape? length?      one per entry
-//! flags   = varint: origin << 4 | shaped << 3 | same_key << 2 | last << 1 | ack
+//! table   = count (replica incarnation)*    origins 1..; origin 0 is the sender
+//! header  = flags seq template? length?     one per entry
+//! flags   = varint: origin << 4 | has_template << 3 | same_key << 2 | last << 1 | ack
 //! content = fragment | fields
 //! ```
 //!
@@ -16,11 +16,11 @@
 //! or of the last value in `fields`. The `last` entry has no length and extends to the end of the body.
 //! Headers are stored together because they are similar, and so compress well.
 //!
-//! A fragment's *shape* is the structure that it shares with other fragments, such as its namespace and
-//! attribute names. The first fragment of each shape is sent in full, and both ends of the link cache the
-//! shape (`history`). Later fragments of that shape consist of a shape ID and the per-entry fields
-//! (`entry_fields`). When the sender changes one short attribute, the entry then costs only its value, its
-//! key and about ten bytes.
+//! A *fragment* is the change that one write made. Its *template* is the structure that it shares with other
+//! fragments, such as its namespace and attribute names. The first fragment of each template is sent in full,
+//! and both ends of the link cache the template (`history`). Later fragments with that template consist of a
+//! template ID and the per-entry fields (`entry_fields`). When the sender changes one short attribute, the
+//! entry then costs only its value, its key and about ten bytes.
 
 use sojourn_model::session::Origin;
 use sojourn_storage::engine::LogEntry;

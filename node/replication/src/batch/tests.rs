@@ -217,7 +217,10 @@ fn sends_each_shape_once_per_link() {
     // First byte, flags, sequence delta, key, shape ID, timestamp, age and value.
     assert_eq!(send(attribute_write_entry(2, 1, "cart", &[8; 20])), 1 + 1 + 1 + 16 + 1 + 2 + 2 + 20);
     assert_eq!(send(attribute_write_entry(3, 1, "cart", &[9; 50])), 1 + 1 + 1 + 16 + 1 + 2 + 2 + 50);
-    assert!(send(attribute_write_entry(4, 1, "bill", &[7; 20])) > 60, "another name is another shape");
+    assert!(
+        send(attribute_write_entry(4, 1, "bill", &[7; 20])) > 60,
+        "a different attribute name must not reuse the shape"
+    );
 }
 
 #[test]

@@ -23,9 +23,9 @@ impl ReplicationCore {
     }
 }
 
-/// Returns the monotonic time until which local writes must wait because of the link's unacknowledged
-/// entries. Returns `None` if there are at most `backlog_bytes_max` bytes of them, or if the peer is catching
-/// up from the log.
+/// Returns the monotonic time until which local writes are blocked because too much data on `link` is
+/// unacknowledged. Returns `None` if at most `backlog_bytes_max` bytes are unacknowledged, or if the peer is
+/// catching up from the log.
 fn write_throttle_deadline(link: &Link, backlog_bytes_max: usize) -> Option<Duration> {
     if link.in_flight_bytes + link.send_queue.size_bytes() <= backlog_bytes_max
         || !link.catch_up_ranges.is_empty()

@@ -15,8 +15,8 @@ use super::{EventContext, Message, ReplicationCore, WriteConfirmation};
 /// limit exceeds the number of writes that a peer waits for concurrently.
 const RECENT_CONFIRMATIONS_MAX: usize = 1_024;
 
-/// The latest confirmations that this node has synced a peer's writes to disk, oldest first. They all belong
-/// to a single run of that peer.
+/// The most recent writes of one peer that this node has confirmed as synced to disk, oldest first. They are
+/// kept for resending after a reconnect, and all belong to one incarnation of the peer.
 #[derive(Debug, Default)]
 pub(super) struct RecentConfirmations {
     peer_incarnation: u32,

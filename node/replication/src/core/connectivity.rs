@@ -89,12 +89,12 @@ mod tests {
         assert_eq!(
             connectivity_at(&mut core, 100),
             (true, vec![2, 3]),
-            "another region's nodes do not count"
+            "nodes in other regions must not count"
         );
         assert_eq!(
             connectivity_at(&mut core, 10_000),
             (false, vec![2, 3]),
-            "the last one of its region serves, and says so"
+            "the last node in a region must serve and report missing peers"
         );
     }
 

@@ -30,8 +30,8 @@ pub enum Event {
     },
     /// This node has committed new client writes, which must be pushed to its peers.
     Committed(Vec<Arc<LogEntry>>),
-    /// Some local writes were not reported to the core, for example because their queue overflowed. The core
-    /// must compare version vectors with its peers to deliver them.
+    /// The core missed some local writes, for example because the queue that reports them overflowed. The
+    /// core must exchange version vectors with its peers, so that they still receive those writes.
     CommitsSkipped,
     /// The storage engine has processed a batch of log entries from a peer.
     EntriesApplied {
@@ -45,8 +45,8 @@ pub enum Event {
         /// sender asked this node to relay the batch.
         pass_on: Vec<Arc<LogEntry>>,
     },
-    /// This node has synced the listed writes to disk. The nodes that accepted them have asked for a
-    /// confirmation.
+    /// This node has synced the listed replicated writes to disk, and must now confirm that to the nodes that
+    /// wrote them.
     EntriesSynced(Vec<(Partition, Dot)>),
     /// A control message has arrived from a peer.
     Received {
@@ -84,8 +84,9 @@ pub enum Event {
         peer: ReplicaId,
         /// Whether the peer runs an older release that does not support read leases for Redis keys.
         lacks_lease_support: bool,
-        /// Whether the peer's release supports the recovery features: removing past runs of nodes from
-        /// version vectors, and transferring only the records that differ.
+        /// Whether the peer's release supports the recovery protocol. That protocol prunes old node
+        /// incarnations from version vectors, transfers only the records that differ, and detects disk
+        /// rollbacks.
         supports_retirement_and_reconciliation: bool,
     },
     /// Reports whether this node can open connections to a peer. An open link is no proof, because the peer
@@ -93,7 +94,8 @@ pub enum Event {
     OutboundConnectivityChanged {
         /// The peer that this node tries to dial.
         peer: ReplicaId,
-        /// The ID of the replication link to the peer that was open when the connection was tested.
+        /// The ID of the replication link that was open while this node tried to dial the peer. The core
+        /// ignores the event if that link has since closed.
         link_id: u64,
         /// Whether an outgoing connection to the peer has succeeded.
         is_dialable: bool,
@@ -112,7 +114,7 @@ pub enum Event {
 /// The result of checking whether a replica has all of this node's records of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordComparison {
-    /// The other replica has all data in this node's records.
+    /// The other replica has all the data that this node stores for the partition.
     Whole,
     /// The given replica lacks some of this node's data.
     Not(ReplicaId),
@@ -135,8 +137,8 @@ pub enum Message {
     /// Starts a gossip exchange. It carries hashes of the sender's version vectors and records, which the
     /// receiver compares with its own.
     Hashes(GossipHashes),
-    /// One hash of the sender's records per shared partition, sent in reply to a gossip exchange that found
-    /// equal version vectors. Empty if the records are equal too.
+    /// A hash of the sender's records in each partition that both nodes replicate. It is sent when gossip
+    /// finds equal version vectors. It is empty if the two nodes' records are equal too.
     Digests(PartitionDigests),
     /// The sender's version vectors, from which the receiver determines what the sender lacks.
     Vectors {
@@ -148,8 +150,8 @@ pub enum Message {
     /// The sender's log no longer has the entries that the receiver lacks in these partitions. The receiver
     /// must request a copy of the records instead.
     LogTruncated(Vec<Partition>),
-    /// The version of the newest layout (assignment of partitions to nodes) that the sender knows. The sender
-    /// did not know that layout when it sent its earlier messages on this link.
+    /// Announces the version of the newest layout (assignment of partitions to nodes) that the sender knows.
+    /// Earlier messages on this link were sent before the sender knew that layout.
     LayoutVersion(u64),
     /// Requests the receiver's highest sequence numbers in partitions that are moving to the sender. The
     /// receiver responds only once it knows the new assignment of partitions.
@@ -171,8 +173,7 @@ pub enum Message {
     },
     /// Asks whether the receiver has any of the log entries in these ranges, which the sender is missing.
     GapsAsked(Vec<Gap>),
-    /// The response to `GapsAsked`. It lists the queried ranges of which the sender has no log entries
-    /// either.
+    /// The response to `GapsAsked`. It lists those of the queried log ranges that the sender is missing too.
     GapsShared(Vec<Gap>),
     /// Reports the sender's highest sequence numbers in the shared partitions, so that the receiver can tell
     /// how stale its data is. Includes only the numbers that changed since the last report on this link. A
@@ -190,22 +191,22 @@ pub enum Message {
     OriginRetirementProposal {
         /// The number of this voting round. The receiver repeats it in its vote.
         round: u64,
-        /// The past runs of nodes (origins) that each partition's version vector would omit if the proposal
-        /// passes. Includes the origins that are already retired.
+        /// The old node incarnations to remove from each partition's version vector if the vote passes.
+        /// Includes those that earlier votes removed.
         retired_origins: RetiredOriginsByPartition,
     },
     /// The sender's vote on a proposal to remove past runs of nodes (origins) from the version vectors.
     OriginRetirementVote {
         /// The number of the voting round, copied from the proposal.
         round: u64,
-        /// The partitions for which the sender votes against the proposal, because its log entries do not
-        /// match the proposed ones.
+        /// The partitions for which the sender votes against the proposal. In these partitions, the sender
+        /// does not have exactly the log entries that the proposal expects.
         rejected_partitions: Vec<Partition>,
     },
     /// Announces that the sender has removed these past runs of nodes (origins) from its version vectors.
     OriginsRetired(RetiredOriginsByPartition),
-    /// The high-water mark that the receiver's disk had reached before its last restart, as the sender
-    /// remembers it. The receiver uses it to detect a restore from an old snapshot.
+    /// Tells a restarted node how far it had written its disk before the restart, as the sender remembers it.
+    /// If the node's disk is now behind that position, it was restored from an old snapshot.
     DiskWatermarkBeforeRestart(DiskWatermark),
 }
 
@@ -216,12 +217,13 @@ pub struct GossipHashes {
     pub vectors: u128,
     /// A combined hash of the sender's records in the partitions that both nodes replicate.
     pub digests: u128,
-    /// Whether the two nodes' records differed at the last comparison. If so, the receiver replies even if
-    /// they now match, so that the sender can clear the mismatch.
+    /// Whether the two nodes' records differed at the last comparison. If so, the receiver must reply even if
+    /// the records now match, so that the sender learns that the difference is gone.
     pub differed: bool,
 }
 
-/// Notifies the node that accepted some writes that the sender has synced them to disk.
+/// A message in which a replica confirms that it has synced some writes to disk. It is sent to the node that
+/// accepted those writes from a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteConfirmation {
     /// The incarnation (restart number) that the receiver had when it accepted the confirmed writes.
@@ -235,7 +237,7 @@ pub struct WriteConfirmation {
 pub struct Heartbeat {
     /// The send time on the sender's monotonic clock, in microseconds.
     pub sent_us: u64,
-    /// The `sent_at_us` of the last heartbeat that the sender received, or 0 if it has received none. The
+    /// The `sent_us` of the last heartbeat that the sender received, or 0 if it has received none. The
     /// receiver uses it to measure the round-trip time.
     pub echo_us: u64,
     /// How long the sender waited between receiving the peer's last heartbeat and sending this one, in
@@ -297,9 +299,9 @@ pub enum Effect {
         /// The partition to transfer.
         partition: Partition,
     },
-    /// This node has received all log entries for the partitions that rebalancing assigns to it. Fetch any
-    /// records that are still incomplete, make the data durable, and then report the sync to the membership
-    /// module. The core repeats this effect until the membership records the sync.
+    /// Complete the sync of the partitions that rebalancing assigns to this node, now that all their log
+    /// entries have arrived. The caller must fetch any incomplete records, make the data durable, and report
+    /// the sync to the membership module. The core repeats this effect until the membership records the sync.
     Synced {
         /// The version of the layout (assignment of partitions to nodes) under which this node gains the
         /// partitions.
@@ -315,8 +317,8 @@ pub enum Effect {
     /// Remove these past runs of nodes (origins) from the version vectors, because their writes have reached
     /// every replica.
     RetireOrigins(RetiredOriginsByPartition),
-    /// Check whether this node's disk was restored from an old snapshot. The value is the high-water mark
-    /// that the disk had reached before the restart, as a peer remembers it.
+    /// Check whether this node's disk was restored from an old snapshot. The value is how far this node had
+    /// written its disk before it restarted, as a peer remembers it.
     CheckDiskRollback(DiskWatermark),
     /// Skip a range of missing log entries that no node has anymore, so that the version vector can advance.
     PassOver(Gap),
@@ -331,7 +333,8 @@ pub enum Effect {
         /// The monotonic time until which writes are blocked. Zero unblocks them.
         until: Duration,
     },
-    /// Notify the storage engine of a new verdict on whether this node's wall clock can be trusted.
+    /// Notify the storage engine of the new result of the clock skew check, which determines whether this
+    /// node's wall clock can be trusted.
     Clock(ClockVerdict),
     /// Close the link to a peer. The link may be reopened later.
     Close {

@@ -42,8 +42,9 @@ impl ReplicationCore {
         self.advance_handover(context);
     }
 
-    /// Sends this node's version vectors to `peer`. When the peer's vectors next arrive, this node may send
-    /// the missing entries immediately, instead of first waiting for `gossip_stall_ms`.
+    /// Sends this node's version vectors to `peer`. When the peer's vectors next arrive, this node may
+    /// immediately send the entries that the peer lacks. In ordinary gossip, it first waits for
+    /// `gossip_stall_ms`.
     pub(super) fn start_version_vector_exchange(
         &mut self,
         peer: ReplicaId,
@@ -123,7 +124,7 @@ impl ReplicationCore {
             }
             let local_vector = context.local_state.vector(partition);
             // A peer that has retired more origins omits them from its vector although it has their entries.
-            // Send only this node's own writes until the peer's floors arrive.
+            // Send only this node's own writes until the peer has announced its retired origins.
             let omits_origins = vector.get(&Origin::RETIRED) > local_vector.get(&Origin::RETIRED)
                 && self.topology.is_replica_of(me.replica, partition);
             for (origin, until) in
@@ -131,7 +132,8 @@ impl ReplicationCore {
             {
                 let seq = vector.get(&origin);
                 // Retired entries cannot be read from any log, so scheduling them triggers a transfer. Wait
-                // for a stall first, because sharing the floors usually makes the transfer unnecessary.
+                // for a stall first, because announcing the retired origins usually makes the transfer
+                // unnecessary.
                 let is_new_exchange = is_new_exchange && origin != Origin::RETIRED;
                 if self.should_start_catch_up(
                     from,
@@ -155,9 +157,9 @@ impl ReplicationCore {
         self.send_queued_entries(from, context);
     }
 
-    /// Returns whether to send peer `to` its missing entries `seq + 1..=until` now. `key` selects their
-    /// partition and origin (writing node). As a side effect, tracks how long the peer has been stuck at
-    /// `seq`.
+    /// Returns whether this node should now send peer `to` the log entries that it lacks, which are those
+    /// after `peer_last_received_seq` up to `until`. `key` selects their partition and origin (writing node).
+    /// Also tracks how long the peer has made no progress.
     fn should_start_catch_up(
         &mut self,
         to: ReplicaId,
@@ -187,8 +189,9 @@ impl ReplicationCore {
         send_immediately || stalled
     }
 
-    /// Returns whether this node is responsible for immediately sending peer `to` the entries that it lacks
-    /// from `origin`. Other nodes send them only after the peer has stopped making progress.
+    /// Returns whether this node is the one chosen to send peer `to` the log entries of the writing node
+    /// `origin` that it lacks. The chosen node sends them immediately. Other nodes send them only after the
+    /// peer has stopped making progress.
     fn is_designated_catch_up_sender(&self, to: ReplicaId, (partition, origin): (Partition, Origin)) -> bool {
         let local_region = self.topology.region();
         let peer_region = self.topology.region_of(to);

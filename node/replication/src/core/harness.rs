@@ -495,7 +495,7 @@ impl TestCluster {
     fn send(&mut self, from: u16, to: u16, frame: Frame) {
         assert!(
             self.link_ids.contains_key(&(from.min(to), from.max(to))),
-            "sent from {from} to {to}, not linked"
+            "message from {from} to {to}, which are not connected"
         );
         self.in_flight_frames.entry((from, to)).or_default().push_back(frame);
     }
@@ -592,7 +592,7 @@ impl TestCluster {
     ) {
         let deadline = self.now + timeout;
         while !condition(self) {
-            assert!(self.now < deadline, "not {description} after {timeout:?}");
+            assert!(self.now < deadline, "timed out waiting for '{description}' after {timeout:?}");
             self.connect_all();
             self.deliver_all();
             self.advance_clock(Duration::from_millis(100));

@@ -134,10 +134,11 @@ pub(super) struct Link {
     /// The send buffer space that is reserved for the result of an in-flight log read, in bytes. `None` if no
     /// read is in flight.
     pub(super) bytes_reserved_for_log_read: Option<usize>,
-    /// The highest sequence numbers that this node has reported with its heartbeats on this link.
+    /// The highest sequence number per partition and writing node that this node has told the peer that it
+    /// has. These numbers are sent with the heartbeats on this link.
     pub(super) vectors_reported_to_peer: PartitionVectors,
-    /// Whether this node has compared the peer's version vectors with its own since it last started an
-    /// exchange of vectors.
+    /// Whether the peer's version vectors have arrived and been compared since this node last sent its own to
+    /// start an exchange.
     pub(super) has_compared_vectors: bool,
     /// Whether the peer has sent its version vectors on this link.
     pub(super) has_received_vectors: bool,
@@ -146,8 +147,8 @@ pub(super) struct Link {
     pub(super) is_dialable: bool,
     pub(super) last_message_at: Duration,
     pub(super) round_trip_time: Option<Duration>,
-    /// The `sent_at_us` of the peer's last heartbeat, and the local monotonic time at which that heartbeat
-    /// arrived. `None` before the first heartbeat.
+    /// Two times for the peer's last heartbeat: when the peer sent it, in microseconds on the peer's clock,
+    /// and when it arrived, on the local monotonic clock. `None` before the first heartbeat.
     heartbeat_to_echo: Option<(u64, Duration)>,
 }
 

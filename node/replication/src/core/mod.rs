@@ -161,9 +161,9 @@ pub struct ReplicationCore {
     /// The repair state of each partition that was copied from a peer because the two nodes' record hashes
     /// differed.
     digest_repairs: BTreeMap<Partition, RepairState>,
-    /// The partitions that have moved to other nodes, and whose replicas have all confirmed having this
-    /// node's log entries. The value is the monotonic time since which that has been true without
-    /// interruption.
+    /// For each partition that has moved away from this node, the monotonic time since which all its replicas
+    /// are known to have this node's log entries. A partition is removed from the map when that stops being
+    /// true.
     handover_confirmed_since: BTreeMap<Partition, Duration>,
     /// Whether this node is currently checking that another replica has all records of the partitions that it
     /// is about to delete.
@@ -189,30 +189,31 @@ struct Peer {
     link: Option<Link>,
     /// The replica ID and incarnation (restart number) that the peer reported on its most recent link.
     last_known_origin: Option<Origin>,
-    /// Whether the peer's release supports the recovery features: removing past runs of nodes from version
-    /// vectors, and transferring only the records that differ.
+    /// Whether the peer's release supports the recovery protocol. That protocol prunes old node incarnations
+    /// from version vectors, transfers only the records that differ, and detects disk rollbacks.
     supports_retirement_and_reconciliation: bool,
     /// The first log block that the peer has not yet synced to disk, according to its latest heartbeat. Reset
     /// when the peer restarts.
     first_unsynced_block: u64,
-    /// The high-water mark that the peer's disk had reached before the peer's last restart. The peer uses it
+    /// How far the peer had written its disk before its last restart. It is sent to the peer, which uses it
     /// to detect a restore from an old snapshot.
     disk_watermark_before_restart: DiskWatermark,
-    /// The monotonic time of the last message on the peer's previous link. Links that closed before the peer
-    /// sent its version vectors do not count.
+    /// The monotonic time at which the last message arrived on the peer's previous link. A link is ignored if
+    /// it closed before the peer sent its version vectors.
     last_contact_before_disconnect_at: Duration,
     /// The partitions that both this node and the peer replicate.
     shared_partitions: Vec<Partition>,
     /// The log entries that need not be sent to the peer again, because it has acknowledged them or included
     /// them in its version vectors.
     delivered_version_vectors: PartitionVectors,
-    /// The log entries that the peer has applied, according to its own version vectors. Acknowledged entries
-    /// do not count, because the peer also acknowledges entries that it holds back or rejects.
+    /// The log entries that the peer has applied, according to the version vectors that it sent. An
+    /// acknowledgment does not update this field, because the peer also acknowledges entries that it defers
+    /// or rejects.
     applied_version_vectors: PartitionVectors,
     /// Tracks the last time at which this node had all of the peer's log entries.
     freshness: PeerFreshness,
-    /// How far the peer has progressed, and since when, for each partition and origin (writing node) in which
-    /// it was behind at the last comparison of version vectors.
+    /// Tracks how long the peer has made no progress in catching up. There is one tracker per partition and
+    /// origin (writing node) in which the peer is behind.
     stall_trackers: BTreeMap<(Partition, Origin), StallTracker>,
     /// The most recent confirmations that this node has synced the peer's writes to disk, kept for resending
     /// after a reconnect.
@@ -220,7 +221,7 @@ struct Peer {
     disconnected_since: Duration,
 }
 
-/// Measures how long a lagging peer has been stuck at the same sequence number of one origin (writing node).
+/// Measures how long a lagging peer has received no further log entries from one writing node.
 struct StallTracker {
     reached_seq: u64,
     stalled_since: Duration,
@@ -291,8 +292,9 @@ impl ReplicationCore {
         core
     }
 
-    /// Returns whether this node's wall clock can be trusted, and its estimated offset. The caller passes
-    /// this verdict to the storage engine at startup. Later changes are emitted as [`Effect::Clock`].
+    /// Returns the result of the clock skew check: whether this node's wall clock can be trusted, and its
+    /// estimated offset. The caller passes it to the storage engine at startup. Later changes are emitted as
+    /// [`Effect::Clock`].
     #[must_use]
     pub fn clock_verdict(&self) -> ClockVerdict {
         self.clock_monitor.verdict()

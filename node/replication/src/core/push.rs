@@ -171,9 +171,9 @@ impl ReplicationCore {
         self.send_queued_entries(from, context);
     }
 
-    /// Resends the entries that the disconnected peer `old_relay` had to forward within its region but did
-    /// not acknowledge. They go to another replica in that region. The disconnected peer catches up when it
-    /// reconnects.
+    /// Finds a new relay for the entries that the disconnected peer `old_relay` should have forwarded within
+    /// its region, but did not acknowledge. Sends them to another replica in that region. The disconnected
+    /// peer catches up when it reconnects.
     pub(super) fn reroute_relayed_entries(
         &mut self,
         old_relay: ReplicaId,

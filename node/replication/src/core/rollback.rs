@@ -9,9 +9,11 @@ use sojourn_storage::engine::DiskWatermark;
 use super::{EventContext, Message, ReplicationCore};
 
 impl ReplicationCore {
-    /// Sends a connecting peer the high-water mark that its disk had reached before its last restart, so that
-    /// it can detect a restore from an old snapshot. Must be called before `Peer::last_known_origin` is
-    /// updated, because it compares that field with `new_origin` to detect a restart.
+    /// Tells a connecting peer how far it had written its disk before its last restart, so that it can detect
+    /// a restore from an old snapshot.
+    ///
+    /// Call this before updating `Peer::last_known_origin`, because a restart is detected by comparing that
+    /// field with `new_origin`.
     pub(super) fn send_previous_disk_watermark(
         &mut self,
         new_origin: Origin,

@@ -103,7 +103,11 @@ fn reroutes_unacked_entries_when_relay_disconnects() {
     );
     let effects = node.handle_at(2, Event::Disconnected { peer: ReplicaId(6), link: 6 });
     assert_eq!(effects, [send_entries_effect(5, &[entry(1, 1)], true)]);
-    assert_eq!(node.handle_at(3, Event::Disconnected { peer: ReplicaId(5), link: 999 }), [], "an older link");
+    assert_eq!(
+        node.handle_at(3, Event::Disconnected { peer: ReplicaId(5), link: 999 }),
+        [],
+        "a disconnect from an older link must be ignored"
+    );
 }
 
 #[test]
@@ -144,12 +148,12 @@ fn batch_ack_does_not_prove_that_peer_stores_entry() {
         |node: &StandaloneNode| node.core.is_peer_known_to_have_entries(ReplicaId(2), Partition(0), &vector);
     node.handle_at(1, Event::Committed(vec![entry(1, 1)]));
     node.receive(2, 2, Message::BatchAck { entries: 1 });
-    assert!(!holds(&node), "it may hold it back until its clock is right");
+    assert!(!holds(&node), "a batch ack must not prove that the peer stores the entry");
     let vectors = BTreeMap::from([(Partition(0), vector.clone())]);
     node.receive(3, 2, Message::Vectors { vectors, reply_wanted: false });
     assert!(holds(&node));
     node.handle_at(4, Event::Disconnected { peer: ReplicaId(2), link: 2 });
-    assert!(!holds(&node), "it may have lost its power");
+    assert!(!holds(&node), "a disconnected peer must not be assumed to have the entry");
 }
 
 #[test]
@@ -247,7 +251,7 @@ fn new_peer_lag_is_measured_from_vector_exchange() {
     let report =
         |net: &TestCluster| net.nodes[&1].core.peer_states(net.now, &net.nodes[&1].engine)[0].clone();
     while report(&net).lag_entries == 0 {
-        assert!(net.deliver_one(), "nothing was to be sent");
+        assert!(net.deliver_one(), "a message must be pending");
     }
     net.advance_clock(Duration::from_millis(20));
     let report = report(&net);
@@ -268,7 +272,7 @@ fn paused_peer_has_bounded_buffer_and_catches_up_from_log() {
     assert!(report.lagging && report.lag_entries == 500, "{report:?}");
     net.paused_nodes.clear();
     net.deliver_all();
-    assert!(net.is_converged(), "without any gossip");
+    assert!(net.is_converged(), "the cluster must converge without gossip");
     let report = &net.nodes[&1].core.peer_states(net.now, &net.nodes[&1].engine)[0];
     assert!(!report.lagging && report.lag_entries == 0 && report.buffered_bytes == 0, "{report:?}");
 }
@@ -336,7 +340,11 @@ fn disconnected_peer_is_considered_down_after_timeout() {
     assert_eq!(round_trips_at(&node, 5_000).into_keys().collect::<Vec<_>>(), [ReplicaId(2)]);
     let beat = Heartbeat { sent_us: 1, echo_us: 60_000, held_us: 0, ..Heartbeat::default() };
     node.receive(100, 2, Message::Heartbeat(beat));
-    assert_eq!(round_trips_at(&node, 5_000)[&ReplicaId(2)], Duration::from_millis(40), "as it was measured");
+    assert_eq!(
+        round_trips_at(&node, 5_000)[&ReplicaId(2)],
+        Duration::from_millis(40),
+        "the measured round-trip time must be reported"
+    );
     for ms in [2_000, 4_000] {
         node.receive(ms, 2, Message::LayoutVersion(1));
         node.handle_at(ms, Event::Tick);
@@ -376,7 +384,10 @@ fn a_revocation_overtakes_a_backlog() {
     net.deliver_all();
     (0..500).for_each(|_| net.write(1, 0, 100));
     net.revoke(1, 0);
-    assert!(contiguous_writes_on_arrival(&mut net, 501) <= 12, "only the window was ahead of it");
+    assert!(
+        contiguous_writes_on_arrival(&mut net, 501) <= 12,
+        "the revocation must wait only for the in-flight window"
+    );
     net.deliver_all();
     assert!(net.is_converged());
     assert!(net.nodes[&1].core.peers[&ReplicaId(2)].is_entry_delivered(Partition(0), origin(1), 501));
@@ -403,12 +414,16 @@ fn only_a_neighbor_that_keeps_up_throttles_writers() {
         (0..10).for_each(|_| net.write(1, 0, 100));
         assert_eq!(net.nodes[&1].throttled_until, if is_throttled { LEASE_DURATION } else { Duration::ZERO });
         net.deliver_all();
-        assert_eq!(net.nodes[&1].throttled_until, Duration::ZERO, "the backlog was acknowledged");
+        assert_eq!(
+            net.nodes[&1].throttled_until,
+            Duration::ZERO,
+            "throttling must stop once the backlog is acknowledged"
+        );
 
         net.paused_nodes = vec![2];
         (0..10).for_each(|_| net.write(1, 0, 100));
         net.advance_clock(LEASE_DURATION);
         net.write(1, 0, 100);
-        assert_eq!(net.nodes[&1].throttled_until, Duration::ZERO, "a frozen neighbor is left behind");
+        assert_eq!(net.nodes[&1].throttled_until, Duration::ZERO, "a frozen peer must not throttle writes");
     }
 }

@@ -199,8 +199,8 @@ impl Topology {
     }
 }
 
-/// Picks one of `candidates` to handle the entries that `origin` writes in `partition`, by rendezvous hashing
-/// (Thaler and Ravishankar, 1998).
+/// Picks one of `candidates` by rendezvous hashing (Thaler and Ravishankar, 1998). The chosen node sends or
+/// relays the entries that node `origin` writes in `partition`.
 ///
 /// All nodes make the same choice, and different origins and partitions are spread across the candidates. If
 /// a candidate leaves, only its own assignments move.

@@ -23,8 +23,8 @@ use crate::core::{Event, NEIGHBOR_TIMEOUT, Topology};
 /// How long a link to another region must stay open for the reconnect backoff to be reset.
 const STABLE_LINK_DURATION: Duration = Duration::from_secs(10);
 
-/// Identifies a link by the peer that it connects to and the node that opened it. These decide which of two
-/// concurrent links is kept.
+/// The peer that a link connects to, and the node that dialed it. These two values decide which link is kept
+/// when there are two to the same peer.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkIdentity {
     /// The peer's replica ID and incarnation (a number that increases with each restart).

@@ -18,7 +18,7 @@ use super::Replication;
 use super::request_stream::{BatchingStream, StreamingRpc};
 use crate::forward::ForwardError;
 
-/// Selects the `Forward` RPC, which forwards gRPC clients' requests to another node.
+/// A marker type for the `Forward` RPC, which forwards gRPC clients' requests to another node.
 pub(super) struct ForwardRpc;
 
 impl StreamingRpc for ForwardRpc {

@@ -23,7 +23,7 @@ pub trait RedisKeyRequestHandler: Send + Sync + 'static {
     fn handle_key_request(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse>;
 }
 
-/// Selects the `Keys` RPC, which forwards requests for Redis keys to another node.
+/// A marker type for the `Keys` RPC, which forwards requests for Redis keys to another node.
 pub(super) struct RedisKeysRpc;
 
 impl StreamingRpc for RedisKeysRpc {

@@ -90,8 +90,8 @@ pub(crate) struct ReplicationContext {
     requires_key_generation_support: AtomicBool,
     pub(crate) broadcast_queues: super::broadcast::BroadcastQueues,
     pub(crate) shutdown_token: CancellationToken,
-    /// Sends flush requests to the task that pushes writes to peers. The task signals the enclosed channel
-    /// once it has pushed all committed writes.
+    /// Sends flush requests to the task that pushes writes to peers. Each request is a one-shot sender, which
+    /// the task signals once it has pushed all committed writes.
     push_barrier_sender: mpsc::UnboundedSender<oneshot::Sender<()>>,
     peer_channels: Arc<dyn PeerChannels>,
     membership_reporter: Arc<dyn MembershipReporter>,
@@ -110,8 +110,9 @@ pub(crate) struct DriverState {
     rng: StdRng,
     links: BTreeMap<ReplicaId, OpenLink>,
     last_link_id: u64,
-    /// Whether each peer's release lacked support for key generations (version numbers of recreated Redis
-    /// keys) when its link last opened. Contains every peer that has connected since this node started.
+    /// For each peer, whether it ran a release without Redis key generations when it last connected. A
+    /// generation is a version number that increases when a key is deleted and created again. The map has
+    /// every peer that has connected since this node started.
     lacks_key_generation_support_by_peer: BTreeMap<ReplicaId, bool>,
 }
 
@@ -211,9 +212,11 @@ impl Replication {
         self.context.state.lock().core.missing_entry_count(&*self.context.local_replica)
     }
 
-    /// Returns whether every peer has reported, since this node started, that it supports key generations
-    /// (version numbers of recreated Redis keys). The result stays valid while a peer is offline: it cannot
-    /// be downgraded, because the previous release does not open its data directory.
+    /// Returns whether every peer has reported support for Redis key generations since this node started. A
+    /// generation is a version number that increases when a key is deleted and created again.
+    ///
+    /// An offline peer's report remains valid. The peer cannot be downgraded, because the previous release
+    /// does not open its data directory.
     pub fn all_peers_support_key_generations(&self) -> bool {
         let state = self.context.state.lock();
         state

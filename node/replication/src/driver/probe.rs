@@ -18,8 +18,8 @@ use crate::core::Event;
 use crate::fetch::{FetchError, FetchScope};
 use crate::reachability::UNRESPONSIVE_PEER_WAIT_MAX;
 
-/// How long a node of the same region may be silent before it must pass a health check to receive forwarded
-/// requests. If that node freezes, only the writes forwarded within this time can hang.
+/// How long a peer in the same region may be silent before this node checks its health, prior to forwarding
+/// it a request. If that peer freezes, only the writes forwarded within this time can hang.
 const NEIGHBOR_SILENCE_BEFORE_PROBE_MAX: Duration = Duration::from_millis(20);
 
 /// The initial backoff between health checks of a peer. It is short because a starting peer connects just

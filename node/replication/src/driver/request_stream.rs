@@ -34,7 +34,7 @@ pub(super) trait StreamingRpc: Send + Sync + 'static {
     fn set_request_id(request: &mut Self::Request, id: u64);
     /// Splits a message into its responses, each paired with its request ID.
     fn split_responses(responses: Self::Responses) -> impl Iterator<Item = (u64, Self::Response)>;
-    /// Starts the RPC, which sends the requests from `queue`.
+    /// Opens the gRPC stream, which then sends the requests from `queue`.
     fn open_stream(
         client: ReplicationServiceClient<Channel>,
         queue: mpsc::UnboundedReceiver<Self::Request>,

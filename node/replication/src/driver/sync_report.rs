@@ -12,14 +12,14 @@ use super::ReplicationContext;
 use crate::fetch::PARTIAL_RECORDS_PER_FETCH_MAX;
 use crate::replica::Replica;
 
-/// The maximum number of incomplete records per partition that are fetched in one attempt to report a
-/// finished sync. The rest wait for the next attempt.
+/// The maximum number of incomplete records per partition that a new replica repairs in one attempt to finish
+/// syncing. The rest wait for the next attempt.
 const PARTIAL_RECORDS_PER_ATTEMPT_MAX: usize = 1_024;
 
 impl ReplicationContext {
-    /// Fetches the missing data of incomplete records in `partitions`, makes all data durable, and reports to
-    /// the membership module that this node has synced for `layout_version`. After a failure, the replication
-    /// core requests another attempt later.
+    /// Finishes the sync of the `partitions` that this node gains in layout `layout_version`. Repairs
+    /// incomplete records, makes all data durable, and then reports the sync to the membership module. After
+    /// a failure, the replication core requests another attempt later.
     pub(super) async fn report_partitions_synced(
         self: Arc<Self>,
         layout_version: u64,
@@ -66,14 +66,15 @@ impl ReplicationContext {
     }
 }
 
-/// Fetches the full state of the records in `partition` of which this node has only some writes. `complete`
-/// fetches a batch of keys, and returns the keys that are still incomplete and the replicas that responded.
+/// Repairs the partial records of `partition`, which are those of which this node has only some writes.
+/// `fetch_batch` fetches the full state of a batch of keys. It returns the keys that are still partial, and
+/// the replicas that responded.
 ///
-/// A record may stay incomplete if a majority of the replicas has responded without it. Such a record was
-/// never acknowledged to a client, so it is no reason to fail.
+/// A record may stay partial if a majority of the replicas has responded without it. Such a record was never
+/// acknowledged to a client, so it is no reason to fail.
 ///
 /// # Errors
-/// Returns the reason why `me` cannot serve the partition yet.
+/// Returns the reason why this node (`me`) cannot serve the partition yet.
 pub async fn repair_partial_records_in_partition<Completed: Future<Output = (Vec<Key>, Vec<ReplicaId>)>>(
     replica: &dyn Replica,
     membership: &Membership,

@@ -17,8 +17,8 @@ use crate::fetch::{
 use crate::idle_expiry::expire_idle_sessions;
 use crate::record_comparison::compare_records_with_nearest_replica;
 
-/// How long the repair task waits for a newly incomplete record before it retries the records that are still
-/// incomplete.
+/// How often this node retries fetching the full state of records that are still incomplete. The interval
+/// restarts whenever another record becomes incomplete.
 const PARTIAL_RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long to collect writes into one batch before sending them to peers, if no request is waiting for them
@@ -81,8 +81,8 @@ impl ReplicationContext {
     }
 
     /// Waits until the cluster has a second member, so that a single node does not copy its writes for
-    /// replication. In the meantime, completes the flush requests in `barriers` immediately, because there is
-    /// nothing to send.
+    /// replication. In the meantime, completes all `flush_requests` immediately, because there is nothing to
+    /// send.
     async fn wait_for_second_member(&self, barriers: &mut mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
         let mut membership = self.membership.clone();
         let has_peer = |membership: &Arc<Membership>| {
@@ -97,8 +97,8 @@ impl ReplicationContext {
         }
     }
 
-    /// Fetches the full state of partial records from other replicas, until shutdown. A record is partial if
-    /// this node has only some of its fragments.
+    /// Repairs partial records until shutdown, by fetching their full state from other replicas. A record is
+    /// partial if this node has only some of its writes.
     pub(super) async fn run_partial_record_repair(self: Arc<Self>) {
         let mut partials = self.local_replica.partial_keys();
         loop {

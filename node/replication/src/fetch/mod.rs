@@ -34,7 +34,7 @@ use super::vectors;
 /// The maximum number of keys in one fetch request.
 pub(super) const KEYS_PER_FETCH_MAX: usize = 256;
 
-/// The part of each record that a fetch requests.
+/// Whether a fetch from another replica requests whole records or only their metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchScope {
     /// The record's full state, including its content.
@@ -52,14 +52,14 @@ pub struct PeerRecord {
     /// The encoded record, or only its metadata if that was requested. `None` if the replica did not return
     /// the record.
     pub state: Option<Bytes>,
-    /// The replica's version vector of the partition, taken before the read. `encoded_record` includes every
-    /// write to the record that this vector covers.
+    /// The replica's version vector of the partition, taken before the read. `state` includes every write to
+    /// the record that this vector covers.
     pub vector: VersionVector,
-    /// An upper bound on the writes that `encoded_record` may include, as the highest sequence number per
-    /// writing node.
+    /// An upper bound on the writes that `state` may include, as the highest sequence number per writing
+    /// node.
     pub seen: VersionVector,
-    /// Whether the record may exist although `encoded_record` is `None`. The replica may have only part of
-    /// it, may have missed it, or may have omitted it to limit the response size.
+    /// Whether the record may exist although `state` is `None`. The replica may have only part of it, may
+    /// have missed it, or may have omitted it to limit the response size.
     pub held_in_part: bool,
 }
 

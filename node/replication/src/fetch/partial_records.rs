@@ -10,11 +10,11 @@ use crate::replica::Replica;
 /// The maximum number of incomplete records whose full state is fetched in one request.
 pub const PARTIAL_RECORDS_PER_FETCH_MAX: usize = 64;
 
-/// Fetches and merges the full states of the `missing` records, trying each replica in turn until none is
-/// missing. Returns the keys that are still missing, and the replicas that responded.
+/// Repairs the records in `missing`, which this node has lost or stores only partially. Fetches and merges
+/// their full state from each replica in turn, until none is missing. Returns the keys that are still
+/// missing, and the replicas that responded.
 ///
-/// A record that this node has lost no longer counts as missing if no replica returns it and some replica has
-/// provably deleted it.
+/// A lost record is given up if no replica returns it and some replica has provably deleted it.
 pub async fn repair_partial_records<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
     partition: Partition,

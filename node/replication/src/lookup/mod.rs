@@ -48,9 +48,9 @@ use super::fetch::{KEYS_PER_FETCH_MAX, PeerRecord};
 use super::reachability::UNRESPONSIVE_PEER_WAIT_MAX;
 use super::replica::Replica;
 
-/// Identifies a lookup by the session's key and the hash of the secret that the client presented. The secret
-/// is included because an earlier lookup for the same session may predate the ID rotation that created this
-/// secret.
+/// Identifies a session lookup by the session's key and the hash of the secret in the presented session ID.
+/// Different secrets do not share a lookup, because a lookup that started before an ID rotation may not find
+/// the new ID.
 type LookupKey = (Key, SecretHash);
 
 /// The maximum number of sessions that this node looks up on other replicas concurrently.
@@ -102,7 +102,7 @@ struct LookupProgress {
 }
 
 impl LookupService {
-    /// Creates the lookup service, which starts at most `per_second_max` lookups per second.
+    /// Creates the lookup service, which starts at most `lookups_per_second_max` lookups per second.
     #[must_use]
     pub fn new(
         local_replica: Arc<dyn Replica>,
@@ -121,15 +121,15 @@ impl LookupService {
         Arc::new(Self { local_replica, peer_access, membership, env, state: Mutex::new(state) })
     }
 
-    /// Queries all other replicas and merges their records, to check whether this node was right to reject a
-    /// session as unknown or expired.
+    /// Double-checks a session that this node would reject as unknown or expired, by querying all other
+    /// replicas and merging their records.
     ///
     /// `check_denial` returns `Some` while newer data could still overturn the rejection. Once it returns
     /// `None`, this method returns `Ok`, and the caller must evaluate the request again.
     ///
     /// # Errors
-    /// The reason for the miss, if the lookup limits are exceeded, or if the ID is still rejected after all
-    /// replicas have responded or `timeout` has elapsed.
+    /// Returns why the session was not found, if it is still rejected after all replicas have responded or
+    /// `timeout` has elapsed. Also fails if the lookup limits are exceeded.
     pub async fn verify_denial_with_replicas<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
         self: &Arc<Self>,
         id: LookupKey,
@@ -176,15 +176,15 @@ impl LookupService {
             .await;
     }
 
-    /// Returns the result for a locally unknown session ID, if it can be determined without querying other
-    /// replicas. That is the case if a recent lookup found nothing, or if the lookup limits are exceeded.
+    /// Returns why a lookup of `id` would fail without querying any replica: a recent lookup found nothing,
+    /// or the lookup limits are exceeded. Returns `None` if the lookup may proceed.
     #[must_use]
     pub fn cached_or_rate_limited_miss(&self, id: &LookupKey) -> Option<LookupMiss> {
         self.state.lock().find_in_flight_or_check_limits(id, self.env.clock.monotonic()).err()
     }
 
-    /// Joins the in-flight lookup for a session ID, or starts a new one. Because the ID may be forged, fails
-    /// if a recent lookup found nothing or if the lookup limits are exceeded.
+    /// Joins the in-flight lookup for a session ID, or starts a new one. Fails if a recent lookup found
+    /// nothing, or if the lookup limits are exceeded. These checks keep forged IDs cheap.
     fn join_or_start_lookup_within_limits(
         self: &Arc<Self>,
         id: LookupKey,
@@ -252,10 +252,10 @@ impl LookupService {
         )
     }
 
-    /// Removes from `miss` the regions that cannot have extended the session's idle timeout.
+    /// Removes from the unchecked regions in `miss` those that cannot have kept the idle session alive.
     ///
-    /// A session cannot be extended after its idle timeout has expired. If this node has all of a region's
-    /// writes up to a later time, that region need not be queried.
+    /// A session cannot be extended after its idle timeout has expired. A region therefore need not be
+    /// queried if this node has all of its writes up to that expiry, allowing for clock skew.
     fn exclude_up_to_date_regions(
         &self,
         miss: LookupMiss,
@@ -300,8 +300,8 @@ impl LookupService {
         Some(queue.queued_lookups.drain(..count).collect())
     }
 
-    /// Sends one batch of lookups to a replica, and merges the results. Returns the lookups to retry, whose
-    /// records the replica may have omitted because the response was full.
+    /// Sends one batch of session lookups to a replica, and merges the records that it returns. Returns the
+    /// lookups to retry because their records may not have fit into the response.
     async fn send_lookup_batch(
         &self,
         replica: ReplicaId,
@@ -366,13 +366,13 @@ impl LookupService {
 }
 
 impl Lookup {
-    /// Waits until `check_denial` returns `None`, which means that no newer data could change whether the
-    /// session is rejected. Calls `check_denial` again whenever a replica's record has been merged, and
-    /// stores its latest `Some` result in `last_denial`.
+    /// Waits until records from other replicas settle whether the session is valid, which `check_denial`
+    /// signals by returning `None`. The check runs again after each merged record, and its latest `Some`
+    /// result is stored in `last_denial`.
     ///
     /// # Errors
-    /// The reason for the miss, if `check_denial` still returns `Some` after all replicas have responded or
-    /// `timeout` has elapsed.
+    /// Returns why the session was not found, if `check_denial` still returns `Some` after all replicas have
+    /// responded or `timeout` has elapsed.
     async fn wait_until_resolved<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
         &self,
         timeout: Duration,
@@ -387,8 +387,8 @@ impl Lookup {
                     let progress = progress.borrow_and_update();
                     (progress.merged_record_count, progress.response_tracker.final_outcome())
                 };
-                // Also check once the poll has finished, because regular replication may have delivered the
-                // record in the meantime.
+                // Also check once all replicas have responded, because regular replication may have delivered
+                // the record in the meantime.
                 if merged > checked_merges || outcome.is_some() {
                     let Some(denial) = check_denial().await else { return Ok(()) };
                     (*last_denial, checked_merges) = (denial, merged);

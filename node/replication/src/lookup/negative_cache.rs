@@ -70,7 +70,7 @@ mod tests {
         assert!(cache.contains(&lookup_key(1), now) && !cache.contains(&lookup_key(2), now));
         assert!(
             !cache.contains(&(lookup_key(1).0, SecretHash([1; 16])), now),
-            "a rotation may have come since"
+            "a cached miss must not apply to a rotated ID"
         );
         assert!(!cache.contains(&lookup_key(1), now + NEGATIVE_CACHE_TTL));
     }

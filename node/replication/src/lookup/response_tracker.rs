@@ -19,8 +19,8 @@ pub enum LookupMiss {
 }
 
 impl LookupMiss {
-    /// Removes the regions for which `has_nothing` returns `true` from the list of unchecked regions. Returns
-    /// `NotFoundInAnyRegion` if no unchecked region remains.
+    /// Marks the regions for which `has_nothing` returns `true` as checked, because they are known not to
+    /// have the session. Returns `Everywhere` if no unchecked region remains.
     #[must_use]
     pub fn exclude_regions(self, has_nothing: impl Fn(&str) -> bool) -> Self {
         let Self::Unasked(mut regions) = self else { return self };
@@ -72,7 +72,7 @@ impl ReplicaResponseTracker {
         Self { query_states_by_region: regions.collect() }
     }
 
-    /// Returns the lookup result that applies before any replica is queried, which lists every region as
+    /// Returns the result of a lookup in which no replica was queried, so that every region is still
     /// unchecked.
     #[must_use]
     pub fn outcome_without_queries(&self) -> LookupMiss {
@@ -94,13 +94,15 @@ impl ReplicaResponseTracker {
         }
     }
 
-    /// Returns the final outcome, or `None` while responses are still pending.
+    /// Returns the result of an unsuccessful lookup once every replica has responded or failed. Returns
+    /// `None` while responses are pending.
     #[must_use]
     pub fn final_outcome(&self) -> Option<LookupMiss> {
         self.pending_replicas().next().is_none().then(|| self.outcome_so_far())
     }
 
-    /// Returns the outcome based on the responses received so far, such as after a timeout.
+    /// Returns the result of an unsuccessful lookup, based on the responses received so far. Use it after a
+    /// timeout, when some replicas have not responded.
     #[must_use]
     pub fn outcome_so_far(&self) -> LookupMiss {
         // One response is not enough while another replica of the region is pending, because only that
@@ -198,7 +200,7 @@ mod tests {
         assert_eq!(
             (poll.final_outcome(), poll.outcome_so_far()),
             (None, unchecked_regions(&["us"])),
-            "the other one may know it"
+            "the outcome must stay open until the other replica responds"
         );
         poll.record_response(ReplicaId(4), false);
         assert_eq!(poll.final_outcome(), Some(LookupMiss::Everywhere));

@@ -4,8 +4,8 @@
 
 use sojourn_model::session::{IdVerdict, SecretHash, SessionView};
 
-/// This replica's rejection of a session as unknown or expired, which newer data on another replica may
-/// overturn.
+/// Indicates that this replica considers a session unknown or expired, but that another replica may have
+/// newer data that shows it to be valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PossiblyStaleDenial {
     /// The time at which the session's idle timeout expired, in milliseconds since the Unix epoch. Activity
@@ -97,7 +97,7 @@ mod tests {
 
     fn rotated_session() -> Session {
         let mut session = session();
-        let SessionState::Live(body) = &mut session.root else { panic!("it is live") };
+        let SessionState::Live(body) = &mut session.root else { panic!("expected a live session") };
         let stamp = Stamp { hlc: 1_100 << 16, origin: ORIGIN };
         body.ids = body.ids.rotate(Dot { origin: ORIGIN, seq: 2 }, stamp, SECRET, 0, 1_100);
         session
@@ -119,21 +119,36 @@ mod tests {
     #[test]
     fn denial_is_possibly_stale_only_if_a_peer_could_overturn_it() {
         let first = SecretHash::ORIGINAL_ID;
-        assert!(detect_possibly_stale_denial(None, &first, 0, |_| None).is_some(), "nothing is held");
-        assert!(!is_possibly_stale(&session(), &first, 1_999, None), "it is live");
-        assert!(is_possibly_stale(&session(), &first, 2_000, None), "it may have been used elsewhere");
-        assert!(!is_possibly_stale(&session(), &first, 9_000, None), "its absolute deadline never moves");
-        assert!(is_possibly_stale(&session(), &SECRET, 1_500, None), "it may have been rotated elsewhere");
-        assert!(!is_possibly_stale(&rotated_session(), &first, 1_500, None), "it was replaced");
+        assert!(
+            detect_possibly_stale_denial(None, &first, 0, |_| None).is_some(),
+            "a missing record must be possibly stale"
+        );
+        assert!(
+            !is_possibly_stale(&session(), &first, 1_999, None),
+            "a live session must not be a stale denial"
+        );
+        assert!(is_possibly_stale(&session(), &first, 2_000, None), "an idle expiry must be possibly stale");
+        assert!(!is_possibly_stale(&session(), &first, 9_000, None), "an absolute expiry must be final");
+        assert!(
+            is_possibly_stale(&session(), &SECRET, 1_500, None),
+            "an unknown rotated ID must be possibly stale"
+        );
+        assert!(
+            !is_possibly_stale(&rotated_session(), &first, 1_500, None),
+            "the denial of a replaced ID must be final"
+        );
         assert!(!is_possibly_stale(&rotated_session(), &SECRET, 1_500, None));
         let revocation = Revocation { stamp: CREATED_AT, seq: 3, reason: "logout".into() };
         assert!(!is_possibly_stale(&session().revoked(revocation), &first, 2_000, None));
         assert!(
             !is_possibly_stale(&session().lapsed(1_000, CREATED_AT), &first, 2_000, None),
-            "all replicas were asked"
+            "an expiry confirmed by all replicas must be final"
         );
         let part = Session { complete: false, ..session() };
-        assert!(!is_possibly_stale(&part, &first, 2_000, None), "the rest is fetched");
+        assert!(
+            !is_possibly_stale(&part, &first, 2_000, None),
+            "a partial record must not count as a stale denial"
+        );
     }
 
     #[test]
@@ -146,7 +161,7 @@ mod tests {
         let doubt = |ends_ms: fn(u64) -> Option<u64>| {
             detect_possibly_stale_denial(Some(&view), &SecretHash::ORIGINAL_ID, 1_500, ends_ms)
         };
-        assert_eq!(doubt(|_| Some(1_500)), None, "whenever it was used");
+        assert_eq!(doubt(|_| Some(1_500)), None, "an expiry that ignores the last use must be final");
         let idle = |last_seen_ms: u64| Some(last_seen_ms.saturating_add(400));
         assert_eq!(doubt(idle), Some(PossiblyStaleDenial { idle_from_ms: Some(1_400) }));
     }

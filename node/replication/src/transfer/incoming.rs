@@ -13,8 +13,9 @@ use crate::fetch::FetchError;
 use crate::replica::Replica;
 use crate::vectors;
 
-/// The maximum number of writes that are confirmed to each writing node after a partition transfer. Only its
-/// newest writes are likely to have a request still waiting for them.
+/// The maximum number of transferred writes that the receiver of a partition confirms to each node that wrote
+/// them. Only the newest writes are confirmed, because client requests are unlikely to be waiting for older
+/// ones.
 const CONFIRMATIONS_PER_ORIGIN_MAX: u64 = 1_024;
 
 /// The receiving side of a partition transfer.
@@ -28,7 +29,7 @@ pub struct IncomingTransfer<'a> {
 }
 
 impl<'a> IncomingTransfer<'a> {
-    /// Starts receiving `partition` into `replica`.
+    /// Starts receiving `partition` into `local_replica`.
     #[must_use]
     pub fn new(local_replica: &'a dyn Replica, partition: Partition) -> Self {
         Self {

@@ -19,8 +19,9 @@ const RECORDS_PER_SCAN: usize = 64;
 /// records. The chunk keeps the receiver from timing out.
 const SCANS_PER_KEEPALIVE_CHUNK: usize = 64;
 
-/// If the sender cannot yet tell which records differ, it requests this many times the summary cells
-/// (symbols) that it has received so far. Saving round trips matters more than sending a few extra symbols.
+/// The factor by which the sender's requests for the receiver's record summary (sketch) grow. While the
+/// sender cannot tell which records differ, it asks for this many times the amount that it already has.
+/// Saving round trips matters more than saving a few bytes.
 const SYMBOL_REQUEST_GROWTH_FACTOR: usize = 3;
 
 /// The sending side of a partition transfer. It produces the records in chunks of limited size.
@@ -35,9 +36,9 @@ pub struct OutgoingTransfer {
     buffered_records: VecDeque<(Key, Bytes)>,
     /// The last key that the current scan of the partition has read, or `None` before its first page.
     scan_cursor: Option<Key>,
-    /// The keys of records that were incomplete on this node at some time during the transfer. A scan may
-    /// have skipped them although `vector_before_transfer` covers their writes, so the last chunk lists them
-    /// for the receiver to fetch elsewhere.
+    /// The keys of the records that were incomplete on this node at any time during the transfer. The
+    /// transfer may have skipped these records. The last chunk therefore lists their keys, so that the
+    /// receiver fetches them from another replica.
     partial_record_keys: BTreeSet<Key>,
 }
 
@@ -52,8 +53,8 @@ enum TransferPhase {
         sketch: Sketch,
         received_symbol_count: usize,
     },
-    /// The sender is sending only the records with these keys. All other records were equal on both replicas
-    /// when they were scanned, so the receiver already has their writes up to `vector_before_transfer`.
+    /// The sender is sending only the records with these keys. The receiver needs no others, because they
+    /// were equal on both replicas when they were scanned.
     SendingDifferingRecords(BTreeSet<Key>),
     SendingAllRecords,
     Done,
@@ -67,8 +68,8 @@ impl OutgoingTransfer {
         // Read the vector before the first record, so that the records contain every write that the vector
         // includes.
         let vector_before_transfer = local_replica.vector(partition);
-        // Read the floors after the vector, so that an origin that is retired in between appears in both
-        // rather than in neither.
+        // Read the retired origins after the vector, so that an origin that is retired in between appears in
+        // both rather than in neither.
         let retired_origins = local_replica.retired_origins(partition);
         let partial_record_keys = local_replica.partials(partition, usize::MAX).into_iter().collect();
         let buffered_records = VecDeque::new();

@@ -16,8 +16,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub(super) const ENCODED_SYMBOL_BYTES: usize = 32;
 
-/// The number of sketch cells (symbols) that the receiver sends in its first request. That is usually enough
-/// to find one changed record.
+/// The number of symbols (cells of the invertible Bloom lookup table) that the receiver of a transfer sends
+/// in its first request. That is usually enough to find one changed record.
 pub(super) const SYMBOLS_PER_SKETCH_MIN: usize = 8;
 
 /// The maximum number of cells (symbols) in the summary of a partition's records. They take 2 MiB, and can
@@ -30,8 +30,8 @@ const SYMBOLS_PER_SKETCH_MAX: usize = 1 << 16;
 struct SketchSymbol {
     xor_of_keys: u128,
     xor_of_record_hashes: u64,
-    /// The XOR of the checksums of all items in this cell. It matches the hash of the other two fields only
-    /// if the cell contains exactly one item.
+    /// The XOR of the checksums of all records in this symbol. It equals the hash of the other two fields
+    /// only if the symbol contains exactly one record.
     xor_of_checksums: u64,
 }
 
@@ -54,8 +54,8 @@ impl SketchSymbol {
         self.xor_of_checksums ^= other.xor_of_checksums;
     }
 
-    /// Returns the indexes of the sketch cells that this item is XORed into, in ascending order. Cell `i` is
-    /// chosen with probability `1 / (1 + i / 2)`. `self` must contain exactly one item.
+    /// Returns the positions in the sketch that a record is XORed into, in ascending order. Position `i` is
+    /// chosen with probability `1 / (1 + i / 2)`. `self` must be the symbol of a single record.
     fn symbol_indexes(self) -> impl Iterator<Item = usize> {
         // Seed the sequence from the item, so that both replicas map the item to the same symbols.
         let mut random = self.xor_of_checksums;
@@ -78,8 +78,9 @@ pub(super) struct Sketch {
 }
 
 impl Sketch {
-    /// Creates an empty sketch, sized for a receiver that has `record_count` records. A larger sketch would
-    /// not help: if this size is too small to find the differences, sending all records costs about as much.
+    /// Creates an empty sketch, sized for a receiving replica that has `record_count` records. If more
+    /// records differ than this size can identify, sending all records costs about as much as a larger sketch
+    /// would.
     pub(super) fn new(seed: u64, record_count: u64) -> Self {
         let len = usize::try_from(record_count)
             .unwrap_or(usize::MAX)

@@ -13,8 +13,8 @@ use crate::driver::ReplicationContext;
 use crate::fetch::FetchError;
 
 impl ReplicationContext {
-    /// Receives `partition` from peer `from` and merges its records. Returns the dots of the transferred
-    /// writes to confirm.
+    /// Receives `partition` from peer `from` and merges its records. Returns the IDs of the transferred
+    /// writes that this node must confirm to the nodes that wrote them.
     pub(crate) async fn receive_partition(
         &self,
         from: ReplicaId,
@@ -63,8 +63,8 @@ impl ReplicationContext {
     }
 
     /// Returns the stream of chunks for an outgoing transfer. Chunks are produced only as fast as the
-    /// receiver reads them. `requests` carries further sketch symbols, if the receiver uses the `Reconcile`
-    /// RPC.
+    /// receiver reads them. `requests` carries further parts of the receiver's record summary, if only the
+    /// differing records are being transferred.
     pub(crate) fn outgoing_chunks(
         &self,
         outgoing: OutgoingTransfer,

@@ -87,7 +87,11 @@ async fn token_covers_writes_from_unfinished_transfer() {
         incoming.merge_chunk(chunk).await.unwrap();
     }
     assert_eq!((to.advertised_vector(Partition(0)).get(&from.origin()), seen(&to)), (3, 4));
-    assert_eq!(to.read(key(3)).await.unwrap().unwrap().vector.get(&from.origin()), 4, "it came with that");
+    assert_eq!(
+        to.read(key(3)).await.unwrap().unwrap().vector.get(&from.origin()),
+        4,
+        "the token must cover a write received in the transfer"
+    );
 }
 
 #[tokio::test]
@@ -125,18 +129,18 @@ async fn replica_with_rejected_or_skipped_entries_reports_absent_record_as_parti
     assert!(!reports_partial(&to).await);
     let poison = LogEntry { fragment: entries[0].fragment.slice(1..), ..entries[0].clone() };
     assert_eq!(to.apply_remote_entries(vec![poison]).await.unwrap().refused.len(), 1);
-    assert!(reports_partial(&to).await, "it refused an entry");
+    assert!(reports_partial(&to).await, "a replica that rejected an entry must report partial");
     to.persist().await.unwrap();
     let to = two.crash_and_reopen(to);
-    assert!(reports_partial(&to).await, "after a restart too");
+    assert!(reports_partial(&to).await, "the replica must still report partial after a restart");
     to.apply_remote_entries(vec![entries[0].clone()]).await.unwrap();
     assert!(!reports_partial(&to).await);
 
     let other = TestNode::new(3).open();
     other.apply_remote_entries(vec![entries[1].clone()]).await.unwrap();
-    assert!(!reports_partial(&other).await, "its vector tells of the gap");
+    assert!(!reports_partial(&other).await, "a gap visible in the vector must not report partial");
     other.gaps().into_iter().for_each(|gap| other.skip_gap(gap));
-    assert!(reports_partial(&other).await, "it went on without an entry");
+    assert!(reports_partial(&other).await, "a replica that skipped an entry must report partial");
 }
 
 #[tokio::test]

@@ -57,7 +57,7 @@ impl Caller {
         )
     }
 
-    /// Charges `requests` to the client's rate limit, for commands that a Redis Lua script has already run.
+    /// Counts `requests` commands that a Redis Lua script has already run against the client's rate limit.
     /// Never fails, because rejecting a command would abort the script halfway.
     pub fn charge_rate_limit(&self, requests: u64) {
         let limit = self.client_and_grants().and_then(|(client, grants)| grants.calls_per_second_max(client));

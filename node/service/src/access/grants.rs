@@ -150,8 +150,9 @@ impl Grants {
         })
     }
 
-    /// Returns the namespaces that the client's grants of `role` name explicitly, and whether that list is
-    /// complete. The list is incomplete if any of these grants uses a wildcard.
+    /// Returns the namespaces in which `client` has `role`, and whether that list is complete. Only
+    /// namespaces that a grant names explicitly are listed, so the list is incomplete if a grant uses a
+    /// wildcard.
     pub(super) fn granted_namespaces(&self, client: &str, role: Role) -> (BTreeSet<String>, bool) {
         let grants = self
             .grants_for_client(client)

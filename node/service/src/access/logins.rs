@@ -28,8 +28,9 @@ pub struct LoginSource {
 }
 
 impl LoginSource {
-    /// Creates a source from a remote `host:port` address. Pass an empty `user` unless the name belongs to a
-    /// configured user: the name is logged, and people sometimes type their password into that field.
+    /// Identifies the source of a login attempt. `address` is the remote `host:port`. Pass an empty `user`
+    /// unless the name belongs to a configured user: the name is logged, and people sometimes type their
+    /// password into that field.
     pub fn new(login_kind: &'static str, address: &str, user: &str) -> Self {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         Self { login_kind, remote_host: host.to_owned(), user: user.to_owned() }

@@ -12,7 +12,7 @@ pub enum Role {
     Read,
     /// Allows reading, creating, updating and revoking sessions.
     App,
-    /// Allows watching the change feed and explaining a session's history.
+    /// Allows watching the change feed, and requesting the diagnostic history of a session.
     Watch,
     /// Allows exporting a namespace.
     Export,
@@ -90,8 +90,8 @@ pub const METHOD_ROLES: &[(&str, Option<Role>)] = &[
     ("/grpc.health.v1.Health/Watch", None),
 ];
 
-/// The gRPC methods and Redis commands that are audited. An `Update` is audited only if it logs a principal
-/// in or out.
+/// The gRPC methods and Redis commands that are written to the audit log. An `Update` is audited only if it
+/// logs a user in or out.
 const AUDITED_METHODS: [&str; 14] = [
     "Create",
     "Update",

@@ -64,8 +64,8 @@ pub struct AccessControl {
 }
 
 impl AccessControl {
-    /// Creates the access control state. If `grants` is `None`, every client has full access. If `audit` is
-    /// `None`, nothing is audited.
+    /// Creates the access control state. If `grants` is `None`, every client has full access. If `audit_log`
+    /// is `None`, nothing is audited.
     #[must_use]
     pub fn new(grants: Option<Grants>, audit_log: Option<Arc<AuditLog>>, clock: Arc<dyn Clock>) -> Arc<Self> {
         let has_grants = AtomicBool::new(grants.is_some());
@@ -139,8 +139,8 @@ impl AccessControl {
         }
     }
 
-    /// Waits until a client loses its last grant, so that its connection can be closed. Keeps waiting while
-    /// the client has never had a grant, so that such a client stays connected and receives the error that
+    /// Waits until a client loses its last grant, so that its connection can be closed. Does not return for a
+    /// client that has never had a grant: that client stays connected, so that its requests get an error that
     /// explains the denial.
     pub async fn wait_until_grants_revoked(&self, client: &str) {
         let has_grant = || self.grants.read().as_ref().is_none_or(|grants| grants.has_any_grant(client));
@@ -148,8 +148,8 @@ impl AccessControl {
         self.wait_for_grants_condition(|| (!has_grant()).then_some(())).await;
     }
 
-    /// Returns the `Caller` for a TLS peer identity. Grants and limits do not apply to other nodes, or to
-    /// requests from this process, for which `identity` is `None`.
+    /// Returns the `Caller` that enforces grants and limits for a TLS peer. Pass `None` for a request from
+    /// this process. Such requests, and requests from other nodes, are unrestricted.
     pub fn caller(self: &Arc<Self>, identity: Option<&PeerIdentity>) -> Caller {
         match identity {
             Some(PeerIdentity::Client { name }) => self.caller_for_client(name),
@@ -181,8 +181,8 @@ impl AccessControl {
         self.grants.read().as_ref()?.connections_max(name)
     }
 
-    /// Runs the access check that needs no namespace, for the gRPC method at `path`. [`Caller`] later checks
-    /// the client's role in the request's namespace.
+    /// Checks whether a client may call the gRPC method at `path` at all, before the request is decoded.
+    /// [`Caller`] later checks the client's role in the request's namespace.
     ///
     /// # Errors
     /// Fails with `NOT_GRANTED` if the client has no grants, or if the method requires the `operate` role and

@@ -50,7 +50,10 @@ fn allows_only_granted_roles_and_namespaces() {
         access.caller_for_client("shop").can_see_namespace("cart-")
             && !access.caller_for_client("shop").can_see_namespace("bank")
     );
-    assert!(access.caller(None).admit_request("Get", Role::Admin, "bank").is_ok(), "this process itself");
+    assert!(
+        access.caller(None).admit_request("Get", Role::Admin, "bank").is_ok(),
+        "an in-process caller must be admitted"
+    );
     let denial = access.caller_for_client("shop").admit_request("Get", Role::Export, "shop").unwrap_err();
     assert_eq!((denial.reason(), denial.metadata_value("role")), (Reason::NotGranted, Some("export")));
 }
@@ -119,10 +122,13 @@ fn enforces_namespace_quota() {
     assert_eq!((rejection.reason(), rejection.metadata_value("limit")), (Reason::NamespaceFull, Some("2")));
     let rejection = shop.check_session_quota("shop", || (1, 100)).unwrap_err();
     assert_eq!((rejection.reason(), rejection.metadata_value("limit")), (Reason::NamespaceFull, Some("100")));
-    assert!(shop.check_session_quota("cart-eu", || (0, 0)).is_err(), "the others may have none");
+    assert!(
+        shop.check_session_quota("cart-eu", || (0, 0)).is_err(),
+        "the other namespaces must have a quota of zero"
+    );
     assert!(
         access.caller(None).check_session_quota("shop", || (9, 9)).is_ok(),
-        "the first node has judged the client"
+        "a forwarded request must not be checked again"
     );
     assert!(without_quotas.caller_for_client("shop").check_session_quota("shop", || (u64::MAX, 0)).is_ok());
 }
@@ -147,7 +153,10 @@ fn rejects_grants_file_with_any_invalid_entry() {
         assert!(error.contains(expected), "{text:?}: {error}");
     }
     let windows_text = format!("\u{feff}{}", GRANTS_FILE.replace('\n', "\r\n"));
-    assert!(Grants::parse(&windows_text).unwrap().has_any_grant("shop"), "as Windows saves it");
+    assert!(
+        Grants::parse(&windows_text).unwrap().has_any_grant("shop"),
+        "a file saved on Windows must parse"
+    );
     assert!(!Grants::parse("").unwrap().has_any_grant("shop"));
 }
 

@@ -1,5 +1,5 @@
-//! The audit log's hash chain. Each JSON line ends with a *seal*: a keyed hash of the line and the previous
-//! line's seal.
+//! The audit log's hash chain. Each JSON line ends with a MAC (a keyed hash) of the line and the previous
+//! line's MAC, in a field named `seal`.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
@@ -7,10 +7,10 @@ use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
 
-/// The JSON text that starts a line's last field, `seal`. The seal is the keyed hash that links the line to
-/// the previous line.
+/// The JSON text that starts the last field of each audit log line. The field, named `seal`, contains the MAC
+/// that links the line to the previous line.
 const SEAL_FIELD_PREFIX: &str = ",\"seal\":\"";
-/// The length of a line's seal (its keyed hash), in hexadecimal digits.
+/// The length of an audit log line's MAC (keyed hash), in hexadecimal digits.
 const SEAL_HEX_DIGITS: usize = 64;
 /// The text with which every audit log line starts.
 const LINE_PREFIX: &str = "{\"number\":";
@@ -59,8 +59,8 @@ fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
-/// The JSON form of an audit entry and its position in the hash chain, before the line's keyed hash (its
-/// seal) is appended.
+/// The JSON form of an audit log line before its MAC (keyed hash) is appended: the entry, and its position in
+/// the hash chain.
 #[derive(Serialize)]
 struct UnsealedLine<'a> {
     number: u64,
@@ -74,8 +74,8 @@ struct UnsealedLine<'a> {
     after_format_1: bool,
 }
 
-/// A line that was parsed from the audit log. Its fields cannot be trusted until its keyed hash (its seal)
-/// has been verified.
+/// A line that was parsed from the audit log. Its fields cannot be trusted until its MAC (keyed hash) has
+/// been verified.
 #[derive(Deserialize)]
 pub(super) struct SealedLine<'a> {
     pub(super) number: u64,
@@ -83,8 +83,8 @@ pub(super) struct SealedLine<'a> {
     /// The previous line's keyed hash. The first line of each file includes it, so that the file can be
     /// verified after older files are deleted.
     previous: Option<&'a str>,
-    /// Whether the preceding lines were written in the older format 1, which is verified less strictly. This
-    /// flag is authenticated, so an attacker cannot set it to hide edits.
+    /// Whether the lines before this one use the legacy log format (version 1), which is verified less
+    /// strictly. The line's MAC covers this flag, so an attacker cannot set it to hide edits.
     #[serde(default)]
     pub(super) after_format_1: bool,
     /// The text that the line's keyed hash authenticates: everything before the `seal` field.
@@ -95,8 +95,8 @@ pub(super) struct SealedLine<'a> {
 }
 
 impl<'a> SealedLine<'a> {
-    /// Parses a line, given without its line break. Returns `None` if the line is not valid JSON that ends
-    /// with a `seal` field.
+    /// Parses an audit log line, given without its line break. Returns `None` unless the line is valid JSON
+    /// whose last field, `seal`, contains a well-formed MAC.
     pub(super) fn parse(line: &'a [u8]) -> Option<Self> {
         let line = str::from_utf8(line).ok()?;
         let (text, rest) = line.rsplit_once(SEAL_FIELD_PREFIX)?;
@@ -142,8 +142,9 @@ impl HashChain {
         }
     }
 
-    /// Formats `entry` as the next line, with its keyed hash and line break, and advances the chain. Set
-    /// `starts_file` for a file's first line, which includes the previous line's hash.
+    /// Formats `entry` as the next audit log line, including its MAC and line break, and makes that line the
+    /// end of the hash chain. Set `starts_file` for a file's first line, which must also include the previous
+    /// line's MAC.
     pub(super) fn append_line(&mut self, entry: &Entry, starts_file: bool) -> String {
         self.last_line_number += 1;
         let line = UnsealedLine {
@@ -155,7 +156,7 @@ impl HashChain {
             after_format_1: std::mem::take(&mut self.ends_in_format_1),
         };
         let mut text = serde_json::to_string(&line).unwrap_or_default();
-        // Remove the closing brace, which is added back after the seal.
+        // Remove the closing brace, which is added back after the MAC.
         text.pop();
         self.last_seal = self.compute_seal(&text);
         let _ = writeln!(text, "{SEAL_FIELD_PREFIX}{}\"}}", self.last_seal);
@@ -167,8 +168,8 @@ impl HashChain {
         hasher.update(self.last_seal.as_bytes()).update(text.as_bytes()).finalize().to_hex().to_string()
     }
 
-    /// Starts the chain at `line`, the oldest line that file rotation has not deleted. Returns whether that
-    /// line is authentic.
+    /// Starts verifying the hash chain at `line`, the oldest line that remains in the audit log. Returns
+    /// whether the line's MAC is valid.
     pub(super) fn verify_first_line(&mut self, line: &SealedLine<'_>) -> bool {
         if let Some(previous) = line.previous {
             previous.clone_into(&mut self.last_seal);
@@ -185,7 +186,7 @@ impl HashChain {
         is_valid
     }
 
-    /// Advances the chain to `line` without verifying it.
+    /// Makes `line` the last line of the hash chain without verifying it, so that the next line links to it.
     pub(super) fn resume_after_line(&mut self, line: &SealedLine<'_>) {
         line.seal.clone_into(&mut self.last_seal);
         self.last_line_number = line.number;

@@ -20,8 +20,8 @@ pub(super) struct AuditFileWriter {
     /// Whether the current file already has a complete line. If not, the next line must include the previous
     /// line's hash, so that the file can be verified without older files.
     has_complete_line: bool,
-    /// Whether opening the log removed a last line that a crash had left incomplete. The log must then report
-    /// one lost line.
+    /// Whether the file ended with an incomplete line from a crash, which was removed when the file was
+    /// opened. If so, the audit log records that one entry was lost.
     pub(super) has_removed_torn_line: bool,
 }
 
@@ -96,7 +96,8 @@ impl AuditFileWriter {
         if file_bytes > 0 && file_bytes + text.len() as u64 > self.config.file_bytes_max {
             self.rotate_files()?;
             file_bytes = 0;
-            // Seal the entries again, because the first line of a new file must include the previous seal.
+            // Format the entries again, because the first line of a new file must include the previous line's
+            // MAC.
             (text, chain) = self.format_chained_lines(entries, true);
         }
         let file = self.ensure_open()?;
@@ -159,8 +160,8 @@ impl AuditFileWriter {
 struct FileTail {
     /// The last complete line, or `None` if the file has no complete line.
     last_complete_line: Option<Vec<u8>>,
-    /// Whether incomplete lines that end with a line break follow the last complete line. Only the older log
-    /// format 1 left such lines after a crash.
+    /// Whether the last complete line is followed by lines that were cut short, but still end with a line
+    /// break. Only the legacy log format (version 1) left such lines after a crash.
     has_torn_lines: bool,
     ending: FileEnding,
 }
@@ -197,8 +198,9 @@ impl FileTail {
         }
     }
 
-    /// Classifies the last `lines` of a file that is `length` bytes long. The final element of `lines` is the
-    /// text after the file's last line break.
+    /// Finds the last complete audit log line among a file's final `lines`, and determines how the file ends.
+    /// `length` is the file's size in bytes. The last element of `lines` is the text after the last line
+    /// break.
     fn from_lines(lines: &[&[u8]], length: u64) -> io::Result<Self> {
         let last_sealed = lines.iter().rposition(|line| SealedLine::parse(line).is_some());
         let rest = &lines[last_sealed.map_or(0, |index| index + 1)..];

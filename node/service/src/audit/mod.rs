@@ -80,7 +80,8 @@ impl AuditLog {
         }))
     }
 
-    /// Checks that a request that must be audited may run, given the current state of the audit log.
+    /// Rejects a request that needs an audit entry if the audit log is failing and is configured to block
+    /// requests.
     ///
     /// # Errors
     /// Fails if the log cannot be written and `audit.on_failure` is `refuse`.
@@ -95,8 +96,8 @@ impl AuditLog {
         Ok(())
     }
 
-    /// Counts a denied request that is not logged individually, because its client has had too many denials.
-    /// The next audit entry reports the count.
+    /// Counts a denied request that gets no audit entry, because its client has exceeded the rate limit on
+    /// logged denials. The next audit entry reports the count.
     pub fn count_omitted_denial(&self) {
         self.writer_state.omitted_denial_count.fetch_add(1, Ordering::Relaxed);
     }

@@ -19,8 +19,8 @@ pub struct VerifiedLog {
     pub files: u32,
     /// The number of incomplete lines, which a process leaves if it stops during a write.
     pub torn: u64,
-    /// Whether the first line was verified. This is `false` only for a rotated log in the older format 1,
-    /// whose first line does not include the previous line's hash.
+    /// Whether the log's first line could be verified. It cannot be if older files were deleted and the line
+    /// uses the legacy log format (version 1), which omits the previous line's hash.
     pub first_is_verified: bool,
 }
 
@@ -72,8 +72,9 @@ pub fn verify(path: &Path, key: [u8; 32]) -> Result<VerifiedLog, VerifyError> {
 struct Verifier {
     chain: HashChain,
     summary: VerifiedLog,
-    /// The error for a line that only the older log format 1 permits, such as an incomplete line. The error
-    /// is discarded if an authentic line proves that the log used that format.
+    /// A verification error that is not reported yet, because the legacy log format (version 1) allows the
+    /// defect, such as an incomplete line. The error is discarded if an authenticated line shows that the log
+    /// used that format.
     deferred_error: Option<VerifyError>,
 }
 
@@ -121,7 +122,7 @@ impl Verifier {
             return self.deferred_error.take().filter(|_| !proves_format_1).map_or(Ok(()), Err);
         }
         // The only line that may fail verification is the first line of a rotated format 1 log, which lacks
-        // the previous seal.
+        // the previous line's MAC.
         if !(is_first && line.is_format_1() && line.number > 1) {
             return Err(tamper_error());
         }

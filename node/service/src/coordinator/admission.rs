@@ -39,9 +39,9 @@ impl Coordinator {
         })
     }
 
-    /// Returns the wall-clock time in milliseconds since the Unix epoch. If the clock cannot be trusted, an
-    /// admitted request fails. Any other request first waits for admission, whose checks then produce the
-    /// client's error.
+    /// Returns the wall-clock time in milliseconds since the Unix epoch, or an error if this node's clock
+    /// cannot be trusted. A request that has not passed admission control gets `MustWait` instead of the
+    /// error, and admission control then rejects it.
     pub(super) fn trusted_now_ms(&self, progress: &RequestProgress) -> Attempt<u64> {
         self.engine.trusted_wall_ms().or_else(|error| {
             progress.require_admission()?;
@@ -103,8 +103,8 @@ impl Coordinator {
         self.wait_until_caught_up(CATCH_UP_TIMEOUT).await
     }
 
-    /// Returns whether this node has recently applied a write that had `idempotency_key` to the session in
-    /// `target`.
+    /// Returns whether this node has recently applied a write with this idempotency key to the `target`
+    /// session.
     #[must_use]
     pub fn has_applied_write(&self, target: SessionTarget, idempotency_key: &[u8]) -> bool {
         self.engine.is_duplicate_request(&target.key, idempotency_key)

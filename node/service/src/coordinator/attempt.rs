@@ -19,16 +19,16 @@ pub type Attempt<T, W = WaitReason> = Result<T, AttemptError<W>>;
 pub enum AttemptError<W = WaitReason> {
     /// The request failed with this error.
     Failed(Failure),
-    /// The request cannot continue until the contained wait has completed.
+    /// The request must first wait for an event, such as a disk read. The value says which event.
     MustWait(W),
 }
 
 /// What a request must wait for before its next attempt.
 /// [`Coordinator::resume_request`](super::Coordinator::resume_request) does the waiting.
 pub enum WaitReason {
-    /// Waits for the request to be admitted, which gives it an in-flight slot and a deadline. A write that
-    /// waits after it commits must be admitted first, so that an overload error always means that nothing was
-    /// changed.
+    /// Waits for admission control, which gives the request an in-flight slot and a deadline. A write that
+    /// will wait after its commit must pass admission control before the commit, so that an overload error
+    /// always means that nothing was changed.
     Admission,
     /// Waits for a session's record to load from disk.
     SessionRecordLoad(Key),
@@ -43,20 +43,22 @@ pub enum WaitReason {
     ReplicaLookup(SessionTarget, Bytes),
     /// Waits for other replicas to supply a session record that this replica has received only in part.
     PartialRecordFetch(SessionTarget),
-    /// Waits for the write that records that a client used a session ID that a rotation has replaced. The
-    /// request then fails with the given error.
+    /// The client used a session ID that a rotation has replaced. Waits until this use is recorded in the
+    /// session, and then fails the request with the given error.
     ReplacedIdUseWrite(SessionTarget, Box<Failure>),
-    /// Waits for the write that permanently evicts the sessions above a principal's session limit.
+    /// A principal (user) has more sessions than its limit allows. Waits for the write that permanently
+    /// revokes the excess sessions.
     SessionEviction(Box<PendingEviction>),
-    /// Waits for the write that adds a login to its principal's session list.
+    /// Waits until a session that is logging in has been added to the list of its principal's (user's)
+    /// sessions.
     SessionListAddition(Box<PendingLogin>),
-    /// Waits for the write that keeps a long-lived session in its principal's session list. A principal has
-    /// one record per 100-day period, and the entry is copied into the current one.
+    /// Waits until a long-lived session has been added again to the list of its principal's (user's)
+    /// sessions. This is needed because a new list is started every 100 days.
     SessionListRenewal(Box<SessionListEntryId>),
     /// Waits for the write that removes a session from its principal's session list.
     SessionListRemoval(Box<SessionListEntryId>),
-    /// Waits for a commit that the engine cannot complete on the fast path, because the log is full, the
-    /// record is on disk, or the command is rejected.
+    /// Waits for a write that the storage engine could not commit immediately, because the log is full or the
+    /// record must be loaded from disk. A write that the engine rejected is also retried here.
     SlowPathCommit(Box<PendingCommit>),
     /// Waits for the fsync of the log block with this number.
     LogBlockSync(u64),
@@ -67,7 +69,7 @@ pub enum WaitReason {
 }
 
 impl<W> AttemptError<W> {
-    /// Applies `convert` to the value of a `MustWait`, and leaves a `Failed` unchanged.
+    /// Converts the reason in a `MustWait` error with `convert`. Returns a `Failed` error unchanged.
     pub(crate) fn map_wait<V>(self, convert: impl FnOnce(W) -> V) -> AttemptError<V> {
         match self {
             Self::Failed(failure) => AttemptError::Failed(failure),
@@ -76,8 +78,8 @@ impl<W> AttemptError<W> {
     }
 }
 
-/// Converts a failed attempt into `Ok(Err(failure))`, so that the caller can handle the failure while `?`
-/// still propagates `MustWait`.
+/// Moves a `Failed` error into an inner `Result`. The caller can then use `?` to propagate only `MustWait`,
+/// and handle the failure itself.
 pub(super) fn catch_failure<T>(attempt: Attempt<T>) -> Attempt<Result<T, Failure>> {
     match attempt {
         Ok(value) => Ok(Ok(value)),

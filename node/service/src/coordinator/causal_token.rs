@@ -21,8 +21,7 @@ const TOKEN_BYTES_MAX: usize = 64 * 1024;
 pub struct CausalToken {
     /// The partition that the version vector belongs to.
     pub partition: Partition,
-    /// The writes that the token covers, as the highest sequence number from each node incarnation that
-    /// accepted writes.
+    /// The version vector of the writes that a request with this token must see.
     pub vector: VersionVector,
 }
 

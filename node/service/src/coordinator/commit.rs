@@ -17,15 +17,16 @@ use super::{
     WriteOptions,
 };
 
-/// A write's options after the policy has been applied, together with internal settings for the engine.
+/// The options of one write: the client's options with defaults from the namespace's policy, and internal
+/// settings for the storage engine.
 #[derive(Clone, Default)]
 pub struct ResolvedWriteOptions {
     /// The client's options, with the policy's defaults filled in.
     pub(crate) client_options: WriteOptions,
     /// The limits on the session's content, or `None` to use the node's configuration.
     pub session_limits: Option<Arc<SessionLimits>>,
-    /// Whether the response includes a revocation receipt. If so, other replicas are asked to confirm the
-    /// write at any consistency level.
+    /// Whether the response reports which regions have applied the write, which is a revocation. If so, other
+    /// replicas must confirm the write even if its consistency level does not require that.
     pub(crate) needs_receipt: bool,
     /// Whether the session ID was randomly generated for this write. No record can exist for such an ID, so
     /// the engine skips the disk read.
@@ -81,8 +82,9 @@ impl Coordinator {
         self.drive_to_completion(WaitReason::Admission, deadline, attempt).await
     }
 
-    /// Applies a command on this replica, unless an earlier attempt of the request has already done so. The
-    /// result is stored in `progress`, from which [`Self::require_acknowledgment`] returns it.
+    /// Commits `command` on this replica, and stores the result in `progress`. Does nothing if an earlier
+    /// attempt of the same request has already committed it. [`Self::require_write_acknowledged`] returns the
+    /// stored result.
     pub(super) fn try_commit_command(
         &self,
         target: SessionTarget,
@@ -108,8 +110,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Returns the write that [`Self::try_commit_command`] committed, once it has reached the required
-    /// durability and consistency level. Until then, returns what to wait for.
+    /// Returns the result of [`Self::try_commit_command`] if the write has been synced and replicated as its
+    /// options require. Otherwise, returns `MustWait` for the fsync or for the other replicas' confirmations.
     pub(super) fn require_acknowledgment<'p>(
         target: SessionTarget,
         resolved_options: &ResolvedWriteOptions,

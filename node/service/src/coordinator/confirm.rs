@@ -43,8 +43,9 @@ impl Coordinator {
         })
     }
 
-    /// Polls other replicas until they have the state in `committed`. Used when a request changed nothing
-    /// because an earlier request had already made the change.
+    /// Polls other replicas until enough of them have the session state in `committed`. Used when a request
+    /// wrote nothing because an earlier request had made the same change, so there is no write for replicas
+    /// to confirm.
     async fn poll_until_replicated(
         &self,
         target: SessionTarget,
@@ -74,8 +75,8 @@ impl Coordinator {
         is_confirmed.then_some(()).ok_or_else(partial_success)
     }
 
-    /// Returns two counts per region: the replicas that have the state in `committed`, including this
-    /// replica, and the replicas that responded without that state.
+    /// Counts, per region, the replicas that have the session state in `committed`, and those whose `fetched`
+    /// record lacks it. Returns the two counts in that order. This node counts as having the state.
     fn count_up_to_date_replicas(
         &self,
         fetched: &[PeerRecord],
@@ -111,8 +112,8 @@ impl Coordinator {
     }
 }
 
-/// Returns whether another replica has all the writes in `committed`. A state with additional, newer writes
-/// counts too, because the two states might never be equal while clients keep writing.
+/// Returns whether the record fetched from another replica includes all the writes in `committed`. The record
+/// may also include newer writes, because the two states might never be equal while clients keep writing.
 fn has_committed_state(fetched: &PeerRecord, committed: &Committed) -> bool {
     let covers_writes = || !fetched.held_in_part && covers(&fetched.vector, &committed.vector);
     fetched.state.as_ref() == Some(&committed.state) || covers_writes()

@@ -6,8 +6,8 @@ use sojourn_base::status::{Failure, Reason};
 
 use super::{Attempt, AttemptError, DenialReason, RequestProgress, SessionTarget, WaitReason};
 
-/// Decides how a request continues after its session was found invalid: with a wait, such as a query to other
-/// replicas, or with the final error.
+/// Decides what a request does after its session failed a validity check: fail immediately, or first take
+/// another step, such as asking other replicas for newer state.
 #[derive(Clone, Copy)]
 pub(super) struct DenialHandler<'a> {
     pub(super) target: SessionTarget,
@@ -16,14 +16,15 @@ pub(super) struct DenialHandler<'a> {
 }
 
 impl DenialHandler<'_> {
-    /// Fails with the error that an earlier attempt saved after it recorded an eviction or the use of a
-    /// replaced session ID. Succeeds if there is no such error.
+    /// Fails if an earlier attempt of this request has already denied access to the session, and returns that
+    /// attempt's error.
     pub(super) fn check_earlier_denial(self) -> Attempt<()> {
         self.progress.final_denial_error.clone().map_or(Ok(()), |denial| Err(denial.into()))
     }
 
-    /// Returns what the request must wait for before `denial` is final, or the client's error if the denial
-    /// is already final.
+    /// Converts the reason why a session is invalid into the request's next step. Returns `MustWait` if other
+    /// replicas must be queried or the denial must be recorded first. Otherwise, returns the error for the
+    /// client.
     pub(super) fn handle_denial(self, denial: DenialReason, now_ms: u64) -> AttemptError {
         match denial {
             DenialReason::Expired | DenialReason::UnknownSessionId => self.handle_not_found(),
@@ -63,8 +64,8 @@ impl DenialHandler<'_> {
         }
     }
 
-    /// Handles a record that this replica has only in part. First waits for a fetch from the other replicas.
-    /// After that fetch, returns the final error.
+    /// Handles a session whose record is incomplete on this replica. Returns `MustWait` so that the record is
+    /// fetched from other replicas, or the client's error if that was already tried.
     fn handle_partial_record(self) -> AttemptError {
         let fetched = self
             .progress

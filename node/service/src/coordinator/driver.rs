@@ -8,9 +8,9 @@ use tracing::Instrument;
 use super::{Attempt, AttemptError, Coordinator, Deadline, RequestProgress, WaitReason};
 
 impl Coordinator {
-    /// Performs `wait`, and then calls `attempt` and performs each wait that it returns, until it returns a
-    /// result. The loop terminates because each wait stores its result in the [`RequestProgress`], so the
-    /// next attempt gets further.
+    /// Runs a request to completion by alternating between waiting and calling `attempt`. Starts by waiting
+    /// for `wait`, and then waits for each `WaitReason` that `attempt` returns. The loop ends because the
+    /// result of each wait is stored in the [`RequestProgress`], so the next attempt gets further.
     pub(super) async fn drive_to_completion<T>(
         &self,
         mut wait: WaitReason,
@@ -40,8 +40,8 @@ impl Coordinator {
         }
     }
 
-    /// Calls `attempt` and performs the waits that it returns, until it returns a result. The waits, which
-    /// are mostly record loads, use the default request deadline.
+    /// Calls `attempt` repeatedly until it succeeds or fails. Between calls, waits for what `attempt` needs,
+    /// which is usually a record from disk. The waits use the default request deadline.
     pub(super) async fn drive_with_default_deadline<T>(
         &self,
         attempt: impl Fn(&RequestProgress) -> Attempt<T>,
@@ -56,8 +56,8 @@ impl Coordinator {
         Box::pin(self.drive_to_completion(wait, deadline, |progress| attempt(progress))).await
     }
 
-    /// Performs a wait that `drive_to_completion` does not handle inline, and stores its result in
-    /// `progress`. The future is boxed because it is large, and because some waits are writes that call
+    /// Performs the operation that a request is waiting for, such as a quorum read, and stores the result in
+    /// `progress`. The future is boxed because it is large, and because some operations call
     /// `drive_to_completion` recursively.
     fn perform_wait<'a>(
         &'a self,

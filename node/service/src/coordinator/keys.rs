@@ -24,8 +24,8 @@ use super::{
 pub enum KeyStatus {
     /// The key exists and has not expired.
     Live {
-        /// When the timeouts of the namespace's policy expire the key, in milliseconds since the Unix epoch.
-        /// `None` unless the policy applies its timeouts to existing keys.
+        /// When the key expires under the timeouts in its namespace's policy, in milliseconds since the Unix
+        /// epoch. `None` unless the policy applies its timeouts to existing keys.
         policy_expires_at_ms: Option<u64>,
     },
     /// This replica has no record for the key.
@@ -36,8 +36,8 @@ pub enum KeyStatus {
     Expired,
     /// The key's record is a tombstone.
     Deleted,
-    /// The key's record has not expired or been deleted, but its principal has logged out or a rotation has
-    /// replaced its session ID.
+    /// The key no longer gives access to its session, although it has not expired or been deleted. Either its
+    /// user was logged out, or a gRPC client has rotated the session's ID.
     LoggedOut,
 }
 
@@ -79,8 +79,8 @@ impl Coordinator {
         .await
     }
 
-    /// Returns a Redis key's status and principal, or the required wait if they cannot be determined from
-    /// memory. [`Self::load_key_status`] performs such waits.
+    /// Returns a Redis key's status and its logged-in principal (user), using only records in memory. Returns
+    /// `MustWait` if that is not possible, in which case use [`Self::load_key_status`].
     #[inline(always)]
     pub(crate) fn try_key_status<'r>(
         &self,
@@ -170,9 +170,9 @@ impl Coordinator {
         self.drive_to_completion(WaitReason::Admission, deadline, attempt).await
     }
 
-    /// Merges a key's state from as many other replicas as the policy's read consistency requires. If
-    /// `look_up_if_unknown` is set and there is still no local record, queries all reachable replicas.
-    /// Concurrent queries to the same replica share one message.
+    /// Fetches a Redis key from as many other replicas as the namespace's read consistency level requires,
+    /// and merges their records into this replica. If the key is still unknown and `look_up_if_unknown` is
+    /// set, queries all reachable replicas. Concurrent queries to the same replica share one message.
     pub(crate) async fn look_up_key(
         &self,
         key: Key,
@@ -192,8 +192,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Adds a Redis key to the session list of the principal in `auth`. Stores the principal's earlier global
-    /// logouts in `auth`, so that they do not revoke this login.
+    /// Adds a Redis key to the session list of the principal (user) who logs in with `auth`. Also records in
+    /// `auth` which global logouts happened before this login, so that they do not revoke it.
     pub(crate) async fn add_key_to_session_list(
         &self,
         namespace: &str,
@@ -224,9 +224,9 @@ impl Coordinator {
         }
     }
 
-    /// Keeps a Redis key without an absolute timeout in its principal's session list. A principal has one
-    /// record per 100-day period, so the key's entry is copied into the current record if the key was last
-    /// used in an earlier period.
+    /// Keeps a Redis key that has no absolute timeout in the list of its principal's (user's) sessions. A new
+    /// list is started every 100 days, so the key is added again if it was last used before the current list
+    /// was started.
     pub(crate) async fn renew_key_list_entry(
         &self,
         key: Key,

@@ -27,8 +27,8 @@ pub struct LiveSession {
     pub expires_at_ms: u64,
     /// When the session ID was last rotated, in milliseconds since the Unix epoch, or 0 if it never was.
     pub rotated_at_ms: u64,
-    /// The hash that identifies the session's current ID. `None` if another node served the request, because
-    /// forwarded responses omit the hash.
+    /// The hash that identifies the session's current ID, which changes with each ID rotation. `None` if the
+    /// request was forwarded to another node, because that node's response omits the hash.
     pub id: Option<SecretHash>,
     /// The session's current login, if any.
     pub auth: Option<AuthBlock>,
@@ -92,7 +92,8 @@ impl LiveSession {
 
 /// A borrowed view of a valid session's record. The session's content has not been decoded yet.
 pub struct LiveSessionRecord<'r> {
-    /// A view of the encoded record. Its login has already been moved to `auth`.
+    /// A view of the session's encoded record. The login is not available through this view; read it from
+    /// `auth`.
     pub view: SessionView<'r>,
     /// The session's current login, if any.
     pub auth: Option<AuthView<'r>>,
@@ -105,8 +106,8 @@ pub struct LiveSessionRecord<'r> {
     pub checked_at_ms: u64,
     /// The names of the attributes to return. If empty, the whole content is returned.
     pub selected_attributes: &'r [String],
-    /// How far this node may be behind on each region's revocations. Empty unless the request limited this
-    /// lag or asked for it.
+    /// The replication lag of revocations from each region to this node. Empty unless the request asked for
+    /// this lag or set a limit on it.
     pub revocation_lags: Vec<RegionStaleness>,
 }
 

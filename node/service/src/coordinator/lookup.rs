@@ -11,8 +11,9 @@ use sojourn_storage::engine::EngineError;
 use super::{CausalToken, Coordinator, Deadline, SessionTarget};
 
 impl Coordinator {
-    /// Queries all other replicas and merges their states, if a session that is invalid on this replica might
-    /// be valid on another. On success, the caller must check the session's validity again.
+    /// Looks for newer state on all other replicas before a session is reported as unknown or expired, and
+    /// merges that state into this replica. Does nothing if newer state could not make the session valid. On
+    /// success, the caller must check the session's validity again.
     ///
     /// # Errors
     /// No replica has a valid session, or the query could not be completed.
@@ -52,9 +53,9 @@ impl Coordinator {
         }
     }
 
-    /// Returns `Some` if the session is invalid on this replica, but newer state from other replicas could
-    /// make it valid. Returns `None` otherwise, including when the record or the policy cannot be read,
-    /// because the request then reports that error itself.
+    /// Checks whether the session might be invalid here only because this replica is missing writes, and
+    /// returns `Some` if so. Returns `None` if the record or the policy cannot be read, because the request
+    /// reports that error itself.
     async fn check_for_stale_denial(&self, target: SessionTarget) -> Option<PossiblyStaleDenial> {
         let now_ms = self.engine.trusted_wall_ms().ok()?;
         let Some(record) = self.engine.read(target.key).await.ok()? else {
@@ -85,8 +86,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns whether the causal token is a non-empty token for the session's partition, and this replica
-    /// has all the writes that it covers.
+    /// Returns whether this replica has all the writes that `causal_token` covers. Returns `false` if the
+    /// token is empty or malformed, or belongs to another partition than the session.
     async fn has_writes_in_causal_token(&self, target: SessionTarget, causal_token: &[u8]) -> bool {
         let Ok(CausalToken { partition, vector }) = CausalToken::decode(causal_token) else { return false };
         partition == target.partition

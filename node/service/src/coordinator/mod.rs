@@ -155,8 +155,9 @@ pub struct SessionTarget {
     pub key: Key,
     /// The partition that contains the session.
     pub partition: Partition,
-    /// Identifies the session ID that the client presented: the hash of the secret that a rotation added to
-    /// the ID, or `SecretHash::ORIGINAL_ID` for the session's original ID.
+    /// Identifies which of the session's IDs the client presented. Each ID rotation issues an ID with a new
+    /// secret suffix, and this is the hash of that suffix. `SecretHash::ORIGINAL_ID` stands for the ID that
+    /// the session was created with.
     pub shown: SecretHash,
 }
 

@@ -44,7 +44,7 @@ pub enum OperationOutcome<R = ReadResult> {
     Rotated(WriteResult),
     /// The result of revoking a session.
     Revoked(RevokeResult),
-    /// The receipt for an earlier revocation.
+    /// The report of which regions have applied an earlier revocation.
     Receipt(Receipt),
 }
 
@@ -89,9 +89,9 @@ impl Coordinator {
         self.advance_request(context, &mut None, &mut RequestProgress::default(), encode_read)
     }
 
-    /// Continues a request after its attempt returned `wait`. Must be called inside
-    /// [`Self::run_with_in_flight_slot`]. For a request that has not been attempted yet, pass
-    /// [`WaitReason::Admission`].
+    /// Completes a request for which `attempt_request` returned `MustWait(wait)`. For a request that has not
+    /// been attempted yet, pass [`WaitReason::Admission`]. Must be called inside
+    /// [`Self::run_with_in_flight_slot`].
     ///
     /// # Errors
     /// No valid session has the ID, the request is invalid, or the requested consistency or durability cannot

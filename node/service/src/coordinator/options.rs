@@ -16,10 +16,10 @@ pub struct ReadOptions {
     /// A causal token from an earlier response. The read must see the writes that the token covers. Empty if
     /// there is no such requirement.
     pub causal_token: Bytes,
-    /// The maximum time by which this node may be behind on any region's revocations, in milliseconds. The
-    /// read fails if the node is further behind.
+    /// The maximum acceptable replication lag of revocations from any region to this node, in milliseconds.
+    /// The read fails if the lag is greater.
     pub revocations_staleness_ms_max: Option<u64>,
-    /// Whether the response reports how far this node may be behind on each region's revocations.
+    /// Whether the response reports the replication lag of revocations from each region to this node.
     pub report_revocations_staleness: bool,
     /// The names of the attributes to return. If empty, the whole content is returned.
     pub attributes: Vec<String>,

@@ -11,8 +11,8 @@ use sojourn_storage::engine::{Committed, Engine, Record};
 use super::staleness::FreshnessSnapshot;
 use super::{Attempt, AttemptError, Receipt, WaitReason};
 
-/// The results of the waits that a request has completed, which its later attempts use. The default value,
-/// used for a first attempt, does not allocate.
+/// The state that a request keeps between its attempts: the result of each operation that it has waited for,
+/// such as a disk read. The default value, used for a first attempt, does not allocate.
 #[derive(Default)]
 pub struct RequestProgress {
     /// Whether the request has an in-flight slot and a deadline.
@@ -23,11 +23,12 @@ pub struct RequestProgress {
     pub(super) quorum_read_result: WaitResult,
     pub(super) replica_lookup_result: WaitResult,
     pub(super) partial_record_fetch_result: WaitResult,
-    /// The error to return after the request has recorded an eviction or the use of a replaced session ID.
-    /// Later attempts return this error, even if that write changed the session's state.
+    /// The error with which the request must fail, saved by an attempt that denied access and then recorded
+    /// the denial with a write. Later attempts return this error without checking the session again, because
+    /// that write may have changed the session's state.
     pub(super) final_denial_error: Option<Failure>,
-    /// The result of adding a login to its principal's session list: the global logouts that preceded the
-    /// login, and so do not revoke it.
+    /// The result of adding the session to the list of its principal's (user's) sessions at login. The
+    /// version vector identifies the principal's earlier global logouts, which must not revoke this login.
     pub(super) list_addition_result: WaitResult<VersionVector>,
     pub(super) list_renewal_result: WaitResult,
     pub(super) list_removal_result: WaitResult,
@@ -47,7 +48,8 @@ impl RequestProgress {
     }
 }
 
-/// The result of a wait that a request performs at most once. Empty until the wait has finished.
+/// The stored result of an operation that a request waits for at most once, such as an fsync or a quorum
+/// read. `None` until the operation has finished.
 pub(super) struct WaitResult<T = ()>(Option<Result<T, Failure>>);
 
 impl<T> Default for WaitResult<T> {
@@ -65,8 +67,8 @@ impl<T> WaitResult<T> {
         self.0 = Some(result);
     }
 
-    /// Returns the stored result. If the wait has not run yet, returns `MustWait` with the value that `wait`
-    /// builds.
+    /// Returns the operation's stored result. If the operation has not run yet, returns `MustWait(wait())`,
+    /// so that the request runs it and tries again.
     pub(super) fn get_or_wait(&self, wait: impl FnOnce() -> WaitReason) -> Attempt<&T> {
         match &self.0 {
             Some(Ok(value)) => Ok(value),
@@ -76,11 +78,11 @@ impl<T> WaitResult<T> {
     }
 }
 
-/// The records that a request has read from disk: at most its session, its policy and three records of its
-/// principal.
+/// The records that one request has loaded from disk: at most one session, one policy, and three records of
+/// the session's principal (user).
 ///
-/// The cache may evict a record before the next attempt. The request then uses its own copy instead of
-/// reloading the record indefinitely.
+/// The request keeps these copies because the cache may evict a record before the next attempt. Without them,
+/// the request could reload the same record indefinitely.
 #[derive(Default)]
 pub(super) struct LoadedRecords(Vec<(Key, Result<Option<Record>, Failure>)>);
 
@@ -119,8 +121,8 @@ impl LoadedRecords {
         Ok(self.try_get_loaded_record(key, make_wait)?.map(|record| record.state))
     }
 
-    /// Returns this request's copy of a record. If the record has not been loaded, returns `MustWait` with
-    /// the value that `make_wait` builds.
+    /// Returns the record that this request has already loaded from disk for `key`. If it has not been loaded
+    /// yet, returns `MustWait(make_wait(key))`, which requests the load.
     fn try_get_loaded_record(&self, key: Key, make_wait: fn(Key) -> WaitReason) -> Attempt<Option<Record>> {
         match self.0.iter().find(|(loaded, _)| *loaded == key) {
             Some((_, read)) => Ok(read.clone()?),

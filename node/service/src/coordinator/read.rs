@@ -20,13 +20,14 @@ use super::{
 pub struct ReadResult {
     /// The session's content, login and deadlines.
     pub session: LiveSession,
-    /// A token for all the writes that this response reflects.
+    /// A causal token that covers all the writes that this read saw. A later request that passes it to any
+    /// node sees them too.
     pub causal_token: Bytes,
     /// Whether a rotation has replaced the session ID that the client presented. Such an ID is accepted only
     /// during its grace period.
     pub id_replaced: bool,
-    /// How far this node may be behind on each region's revocations. Empty unless the request limited this
-    /// lag or asked for it.
+    /// The replication lag of revocations from each region to this node. Empty unless the request asked for
+    /// this lag or set a limit on it.
     pub staleness: Vec<RegionStaleness>,
     /// When the session's validity was checked, in milliseconds since the Unix epoch.
     pub answered_at_ms: u64,
@@ -43,8 +44,8 @@ impl Coordinator {
     ) -> Attempt<R> {
         Self::require_causal_token_writes(&options.causal_token, context.target, progress)?;
         if options.needs_revocation_lag() && progress.freshness_snapshot.is_none() {
-            // The freshness snapshot must predate every record that the read loads. Require admission first,
-            // because a first attempt's progress is discarded.
+            // The snapshot of the replication progress must predate every record that the read loads. Require
+            // admission first, because a first attempt's progress is discarded.
             progress.require_admission()?;
             progress.freshness_snapshot = Some(self.capture_freshness(options, context.target));
         }
@@ -132,8 +133,8 @@ impl Coordinator {
         Ok(encode_read(live.select_attributes(&options.attributes), &causal_token)?)
     }
 
-    /// If `error` is a not-found or revoked error, adds the time until which the session's record is
-    /// retained. The session ID cannot be reused before that time.
+    /// Adds to a not-found or revoked error the time at which the session ID can be reused, which is when the
+    /// record in `state` is garbage-collected. Returns other errors unchanged.
     fn add_id_retention_time(&self, error: AttemptError, state: &Bytes) -> AttemptError {
         match (error, SessionView::open(state, &self.decode_limits)) {
             (AttemptError::Failed(failure), Ok(view))

@@ -27,10 +27,10 @@ pub struct Receipt {
     pub token: Bytes,
 }
 
-/// A request for the receipt of a session's revocation.
+/// A request to report which regions have applied an earlier revocation of a session.
 #[derive(Clone)]
 pub struct ReceiptQuery {
-    /// The [`Receipt::token`] of the revocation.
+    /// The [`RevocationReceipt::token`] that identifies the revocation.
     pub token: Bytes,
     /// The regions that must apply the revocation before the response is sent.
     pub regions_to_await: ReceiptWait,
@@ -68,8 +68,9 @@ impl Coordinator {
         Ok(self.awaited_regions_unchecked(&wait, partition))
     }
 
-    /// Returns the regions to wait for, without validating `wait`. [`Self::resolve_awaited_regions`] must
-    /// have validated it earlier. A region that has left the cluster since then is not waited for.
+    /// Converts `wait` into the set of regions that must apply a revocation, without validating it.
+    /// [`Self::resolve_awaited_regions`] must have validated `wait` earlier. A region that has left the
+    /// cluster since then is not waited for.
     pub(super) fn awaited_regions_unchecked(
         &self,
         wait: &ReceiptWait,
@@ -152,8 +153,9 @@ impl Coordinator {
         Receipt { regions, token: CausalToken::encode(partition, vector) }
     }
 
-    /// Returns whether a revocation was lost: this replica's version vector covers the write, but the session
-    /// is still valid. This happens when replication skips a write that no node stores anymore.
+    /// Returns whether a revocation was lost, which means that this replica's version vector includes the
+    /// revocation, but the session is still valid. This happens when replication has to skip a write because
+    /// no node stores it anymore.
     fn is_revocation_lost(
         &self,
         target: SessionTarget,
@@ -171,7 +173,8 @@ impl Coordinator {
     }
 }
 
-/// Decodes a receipt token into its version vector, and checks that the token belongs to `partition`.
+/// Decodes the token that identifies a revocation, and returns the revocation's version vector. Fails if the
+/// token does not belong to `partition`.
 fn decode_receipt_token(token: &[u8], partition: Partition) -> Result<VersionVector, Failure> {
     let wrong_token = || Failure::invalid_field("token", "the token from a revocation response");
     let token = CausalToken::decode(token).map_err(|failure| failure.with("field", "token"))?;

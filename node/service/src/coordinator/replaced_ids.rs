@@ -29,8 +29,9 @@ impl Coordinator {
         Err(denial.to_failure(now_ms))
     }
 
-    /// Records that a client used a session ID that a rotation has replaced. Always updates the metrics.
-    /// Writes to the session only if this node has not recently recorded such a use.
+    /// Records that a client used an old session ID after a rotation replaced it. The use is always counted
+    /// in the metrics. It is also written to the session's record, unless this node has recently written such
+    /// a use.
     pub(super) async fn record_replaced_id_use(&self, target: SessionTarget) {
         self.counters.add_replay();
         if !self.router.serves_partition(target.partition)

@@ -30,8 +30,8 @@ pub trait ReplicaClient: Send + Sync + 'static {
     /// Returns which regions are known to have all the writes in `vector`.
     fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage;
 
-    /// Waits until `is_wanted` accepts the report of which regions have the writes in `vector`, or until
-    /// `timeout` elapses. Returns the latest report.
+    /// Waits until the writes in `vector` have replicated far enough, as decided by `is_wanted`, or until
+    /// `timeout` elapses. Returns the writes' replication progress in each region.
     async fn wait_coverage(
         &self,
         partition: Partition,

@@ -21,7 +21,8 @@ const ROTATION_GRACE_MS_DEFAULT: u64 = 30_000;
 /// A request to replace a session's ID while keeping its content.
 #[derive(Clone)]
 pub struct RotateSession {
-    /// The hash of the secret that the rotation appends to form the new session ID.
+    /// The hash that identifies the new session ID. The new ID is the original ID plus a secret suffix, and
+    /// this is the hash of that suffix.
     pub new_id: SecretHash,
     /// How long the old ID stays valid, in milliseconds. `None` means 30 seconds, or no grace period if the
     /// changes include a login.

@@ -7,24 +7,25 @@ use sojourn_base::status::{Failure, Reason};
 
 use super::{Coordinator, ReadOptions, SessionTarget};
 
-/// For each region, the monotonic time up to which this node has that region's writes. `None` means unknown.
+/// For each region, the time up to which this node has received all of that region's writes, on this node's
+/// monotonic clock. `None` means unknown.
 type FreshnessByRegion = BTreeMap<String, Option<Duration>>;
 
-/// How far this node may be behind on one region's revocations.
+/// The replication lag of revocations from one region to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegionStaleness {
     /// The name of the region.
     pub region: String,
-    /// The time by which this node may be behind on the region's revocations, in milliseconds, or `None` if
-    /// it is unknown.
+    /// An upper bound on the lag, in milliseconds, or `None` if it is unknown. This node may be missing the
+    /// region's revocations from this most recent period.
     pub staleness_ms: Option<u64>,
 }
 
 /// A snapshot, taken before a read, of how up to date this node is with each region's writes.
 pub(super) struct FreshnessSnapshot {
     session_partition_freshness: FreshnessByRegion,
-    /// How up to date this node is in the global partition. It affects the revocation lag because global
-    /// logouts are stored there.
+    /// For each region, the time up to which this node has received its writes to the global partition. That
+    /// partition stores global logouts, which can revoke the session too.
     global_partition_freshness: FreshnessByRegion,
     revocation_lag_ms_max: Option<u64>,
 }
@@ -38,8 +39,9 @@ impl ReadOptions {
 }
 
 impl Coordinator {
-    /// Takes a snapshot of how up to date this node is with each region. Must be called before the session
-    /// and its principal are read, so that the snapshot does not overstate their freshness.
+    /// Records, for each region, the time up to which this node has received its writes. Call this before
+    /// reading the session and its principal, so that the data that is read is at least as new as the
+    /// snapshot.
     pub(super) fn capture_freshness(
         &self,
         options: &ReadOptions,
@@ -52,7 +54,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns how far the snapshot in `freshness` is now behind on each region's revocations.
+    /// Returns the replication lag of revocations from each region, which is the time since this node was
+    /// last known to be caught up according to `snapshot`.
     ///
     /// # Errors
     /// The request sets a limit, and some region's lag exceeds it or is unknown.

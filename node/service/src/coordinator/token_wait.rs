@@ -6,8 +6,8 @@ use sojourn_base::status::{Failure, Reason};
 use super::{Attempt, CausalToken, Coordinator, Deadline, RequestProgress, SessionTarget, WaitReason};
 
 impl Coordinator {
-    /// Succeeds once the request has waited for the writes that `token` covers, or immediately if `token` is
-    /// empty. Until then, returns `WaitReason::CausalTokenWrites`.
+    /// Ensures that this replica has the writes that a causal token covers before the request continues.
+    /// Returns `MustWait` if the request has not waited for those writes yet. An empty token needs no wait.
     pub(super) fn require_causal_token_writes(
         token: &Bytes,
         target: SessionTarget,

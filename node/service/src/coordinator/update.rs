@@ -56,8 +56,8 @@ impl UpdateSession {
 pub struct TouchSession {
     /// A new idle timeout in milliseconds, or `None` to keep the current one.
     pub idle_timeout_ms: Option<u64>,
-    /// Whether to keep the idle deadline accurate to the second. If `false`, the write is skipped when it
-    /// would move the deadline only slightly.
+    /// Whether to always move the idle deadline, accurate to the second. If `false`, a touch that would move
+    /// the deadline only slightly is skipped, which saves a write.
     pub exact_deadline: bool,
     /// The write's consistency level, durability, idempotency key and causal token.
     pub options: WriteOptions,

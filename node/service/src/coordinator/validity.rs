@@ -29,12 +29,14 @@ pub(super) type ValidityCheckResult<'r> = Result<ValidSession<'r>, DenialReason>
 
 /// The details that a validity check collects about a valid session.
 pub(super) struct ValidSession<'r> {
-    /// The session's login. The validity check takes it out of the `SessionView`, so it is available only
-    /// here.
+    /// The session's login. The validity check moves the login out of the `SessionView`, so callers must read
+    /// it from this field.
     pub(super) auth: Option<AuthView<'r>>,
-    /// Whether a rotation has replaced the presented session ID, and the ID is still within its grace period.
+    /// Whether the client presented an old session ID, which a rotation has replaced but which is still
+    /// accepted during a grace period.
     is_id_replaced: bool,
-    /// When the policy's timeouts expire the session, in milliseconds since the Unix epoch.
+    /// When the session expires under the timeouts in its namespace's policy, in milliseconds since the Unix
+    /// epoch.
     pub(super) policy_expires_at_ms: Option<u64>,
 }
 
@@ -44,7 +46,8 @@ impl<'r> ValidSession<'r> {
         self.auth.as_ref().map(|auth| auth.principal).filter(|principal| !principal.is_empty())
     }
 
-    /// Builds the record that a read returns. `view` must be the view that was checked at `now_ms`.
+    /// Combines the results of the validity check with the session's `view` into the record that a read
+    /// returns. `view` must be the view that was checked at `checked_at_ms`.
     pub(super) fn into_record(self, view: SessionView<'r>, checked_at_ms: u64) -> LiveSessionRecord<'r> {
         LiveSessionRecord {
             expires_at_ms: view.expires_at_ms().min(self.policy_expires_at_ms.unwrap_or(u64::MAX)),
@@ -66,19 +69,21 @@ pub enum DenialReason {
     Expired,
     /// The session was revoked, and its record is a tombstone.
     Revoked(Option<Revocation>),
-    /// The session never had the presented ID.
+    /// The session's record exists, but the ID that the client presented was never issued for it.
     UnknownSessionId,
     /// A rotation has replaced the presented ID.
     ReplacedId {
         /// The time of the last rotation, in milliseconds since the Unix epoch.
         rotated_at_ms: u64,
     },
-    /// A namespace logout has revoked the session.
+    /// All sessions in the session's namespace were revoked at once (a namespace logout).
     NamespaceRevoked,
-    /// The session was revoked through its principal's record, for example by a global logout.
+    /// The session was revoked by a write to the record of its principal (user), for example by a logout of
+    /// all of that user's sessions.
     RevokedViaPrincipalRecord(SessionEndCause),
-    /// The session exceeds its principal's session limit. The eviction must be written before the client
-    /// receives the error, or the session would become valid again when a newer session ends.
+    /// The session's principal (user) has too many sessions, and this is one of the excess ones. The
+    /// contained write revokes them permanently. It must be committed before the client receives the error,
+    /// or the session would become valid again when a newer session ends.
     OverSessionLimit(Box<PendingEviction>),
 }
 
@@ -128,11 +133,12 @@ impl Coordinator {
         )
     }
 
-    /// Returns why the session in `state` is invalid, or `None` if it is valid. Does not check a session ID.
+    /// Returns why the session in `state` is invalid, or `None` if it is valid. Does not check a session ID,
+    /// and does not wait.
     ///
     /// # Errors
-    /// Returns `MustWait` if the session's policy or principal must be loaded, or if an eviction must be
-    /// written. Fails if a record cannot be read.
+    /// Returns `MustWait` if the session's policy or principal (user) must be loaded, or if the session
+    /// exceeds the principal's session limit and must first be revoked. Fails if a record cannot be read.
     pub fn try_find_denial_reason(
         &self,
         key: Key,
@@ -166,8 +172,9 @@ impl Coordinator {
         }
     }
 
-    /// Returns why the session in `state` is invalid, or `None` if it is valid. Unlike
-    /// [`Self::try_find_denial_reason`], waits for records to load and for evictions to be written.
+    /// Returns why the session in `state` is invalid, or `None` if it is valid. This is the async version of
+    /// [`Self::try_find_denial_reason`]. It loads the records that it needs, and permanently revokes the
+    /// session if its user has more sessions than the limit allows.
     pub async fn find_denial_reason(
         &self,
         key: Key,
@@ -221,8 +228,8 @@ pub(super) fn check_record_validity<'r>(
     Ok(Ok(ValidSession { auth: view.take_login()?, is_id_replaced, policy_expires_at_ms }))
 }
 
-/// Checks the presented session ID. Returns `true` if the ID has been replaced but is still within its grace
-/// period.
+/// Checks that the session ID that the client presented is accepted. Returns `true` if it is an old ID that a
+/// rotation has replaced, but that is still within its grace period.
 pub(super) fn check_presented_id(
     ids: &Register<Rotation>,
     access: AccessKind,
@@ -253,8 +260,8 @@ impl DenialReason {
         }
     }
 
-    /// Returns the error to send to the client. Some errors include `now_ms` as their `answered_at_ms`
-    /// metadata.
+    /// Converts the denial into the error for the client. The errors for a revoked session and a replaced ID
+    /// also report the server's current time, `now_ms`.
     pub fn to_failure(&self, now_ms: u64) -> Failure {
         let revoked = |message| Failure::new(Reason::SessionRevoked, message);
         match self {

@@ -29,12 +29,14 @@ pub struct WriteResult {
     /// When the session expires unless it is used again, in milliseconds since the Unix epoch. 0 if unknown,
     /// for example because the session no longer existed when the write was retried.
     pub expires_at_ms: u64,
-    /// The time from when the session was last marked as in use until `expires_at_ms`, in milliseconds.
+    /// How long the session stays valid after its last use, in milliseconds. It equals `expires_at_ms` minus
+    /// the time of the last touch.
     pub expires_after_ms: u64,
 }
 
-/// A write that has passed its validity checks. The request's later attempts reuse the plan instead of
-/// checking again, because the write itself changes the state that was checked.
+/// A write that has passed its validity checks and is ready to commit. If the request has to wait and run
+/// again, it reuses this plan instead of repeating the checks, because the write may already have changed the
+/// session.
 pub(super) struct WritePlan<'a> {
     pub(super) target: SessionTarget,
     pub(super) command: Cow<'a, Command>,
@@ -48,14 +50,15 @@ pub(super) struct WritePlan<'a> {
 /// the principals' session lists.
 #[derive(Default)]
 pub(super) struct StateBeforeWrite {
-    /// The principal that was logged in before the write. Always `None` on the fast path: it never changes a
-    /// login, so it skips copying the name.
+    /// The principal (user) who was logged in before the write. To avoid an allocation, this is left as
+    /// `None` on the fast path, where a write never changes the login.
     pub(super) principal: Option<String>,
     /// The session's absolute deadline, in milliseconds since the Unix epoch.
     pub(super) absolute_deadline_ms: u64,
 }
 
-/// Returns the plan from an earlier attempt, or creates and stores one.
+/// Returns the write plan that an earlier attempt of the request stored in `saved_plan`. If there is none,
+/// calls `plan` and stores the result.
 pub(super) fn get_or_create_plan<'p, 'a>(
     saved_plan: &'p mut Option<WritePlan<'a>>,
     plan: impl FnOnce() -> Attempt<WritePlan<'a>>,
@@ -115,7 +118,8 @@ impl Coordinator {
         Ok(StateBeforeWrite { principal, absolute_deadline_ms: view.absolute_deadline_ms() })
     }
 
-    /// Commits a plan, and updates the session lists of the principals that it logs in or out.
+    /// Commits a validated write. If the write logs a principal (user) in or out, also updates that
+    /// principal's list of sessions.
     pub(super) fn commit_plan<'p>(
         &self,
         namespace: &str,
@@ -160,8 +164,8 @@ impl Coordinator {
         Ok((result?, progress))
     }
 
-    /// Builds the response to a committed write. `context.target` must contain the ID that is valid after the
-    /// write.
+    /// Builds the response to a committed write. If the write rotated the session ID, `context.target` must
+    /// identify the new ID.
     pub(super) fn build_write_result(
         &self,
         context: RequestContext<'_>,
@@ -227,8 +231,8 @@ fn command_changes_mut(command: &mut Command) -> Option<&mut Changes> {
     }
 }
 
-/// Converts an error that occurred while reading a session after a write. A retryable error becomes a
-/// timeout, because a client that retried would apply the write twice.
+/// Converts an error from reading a session back after a write. A retryable error becomes a timeout error,
+/// because the write has been applied and a retry would apply it twice.
 fn read_after_write_error(failure: Failure) -> Failure {
     if failure.reason().retry_after_ms() == 0 {
         return failure;

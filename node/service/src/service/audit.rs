@@ -58,8 +58,9 @@ impl Service {
         result
     }
 
-    /// Starts the audit entry for a single-session request, if the request is audited. The entry names the
-    /// session operation, not the gRPC method in `permit`. For example, a token refresh is logged as
+    /// Starts the audit log entry for a single-session request, or returns `None` if the request is not
+    /// audited. The entry is named after the operation on the session, not after the gRPC method that the
+    /// client called. For example, an access token refresh rotates the session ID, so it is logged as
     /// `Rotate`.
     pub(super) fn begin_audit(
         permit: &Permit<'_>,

@@ -11,9 +11,9 @@ use crate::coordinator::{
 };
 
 impl Service {
-    /// Continues a request after its first attempt, either by waiting on this node or by routing it. The
-    /// large routing future is boxed, so that it does not increase the size of requests that only wait
-    /// locally.
+    /// Completes a request that could not finish on the fast path. If this node is already serving the
+    /// request, resumes it after `wait`. Otherwise, routes it to a node that stores the session. The large
+    /// routing future is boxed to keep this future small.
     pub(super) async fn dispatch_request(
         &self,
         namespace: &str,
@@ -96,8 +96,8 @@ impl Service {
         }
     }
 
-    /// Runs an operation on each session key that `id` may map to, until one attempt finds the session. There
-    /// is more than one key after the secret that hashes session IDs has been rotated.
+    /// Runs an operation on each record key that the session ID `id` may hash to, until the session is found.
+    /// An ID has several possible keys after the secret that hashes session IDs has been rotated.
     async fn run_with_each_id_secret(
         &self,
         namespace: &str,
@@ -156,8 +156,8 @@ impl Service {
         response
     }
 
-    /// Runs a create or rotate operation, and adds the new `session_id` to the response. If the operation
-    /// fails after its write was applied, the error contains the ID instead.
+    /// Runs a create or rotate operation, and returns `new_session_id` in the response. If the operation
+    /// fails after its write was applied, the ID is returned in the error instead.
     async fn run_and_return_new_id(
         &self,
         context: RequestContext<'_>,

@@ -57,15 +57,15 @@ pub fn is_well_formed_id(id: &str) -> bool {
     parse_session_id(id).is_ok()
 }
 
-/// Formats the session ID that a rotation issues.
+/// Builds the session ID that an ID rotation issues: `<original ID>~<secret in base64url>`.
 #[must_use]
 pub(super) fn format_rotated_id(first: &str, secret: &[u8; SECRET_BYTES]) -> String {
     format!("{first}{ROTATED_ID_SEPARATOR}{}", URL_SAFE_NO_PAD.encode(secret))
 }
 
-/// Returns the secret that a rotation appends to the session ID. Without an idempotency key, the secret is
-/// random. With an idempotency key, it is derived from that key and the presented ID, so that a retry gets
-/// the same new ID although no node stores it.
+/// Returns the secret suffix for the new session ID in an ID rotation. The suffix is random unless the
+/// request has an idempotency key. In that case, it is derived from that key and `presented_id`, so that a
+/// retry gets the same new ID although no node stores it.
 pub(super) fn new_rotation_secret(
     key_secret: &[u8; 32],
     rng: &SharedRng,
@@ -132,7 +132,7 @@ mod tests {
         let presented = parse_session_id(&id).unwrap_or_else(|_| panic!("refused"));
         assert_eq!((presented.original_id, presented.rotation_secret), (first.as_str(), Some([0xfe; 16])));
         assert!(parse_session_id(&first).is_ok_and(|presented| presented.rotation_secret.is_none()));
-        assert!(check_adopted_id(&id, true).is_err(), "an adopted id cannot look like a rotated one");
+        assert!(check_adopted_id(&id, true).is_err(), "an adopted ID must not look like a rotated one");
     }
 
     #[test]
@@ -144,7 +144,7 @@ mod tests {
         let rotated = [short.as_str(), &other_form, &twice, &no_first, "first~", "~"];
         let plain = ["", "with space", "tab\t", "ümlaut", &"x".repeat(257)];
         for id in plain.into_iter().chain(rotated) {
-            let Err(failure) = parse_session_id(id) else { panic!("taken: {id}") };
+            let Err(failure) = parse_session_id(id) else { panic!("unexpectedly accepted: {id}") };
             let error = failure.into_error();
             assert_eq!(error.reason, "INVALID_FIELD");
             assert_eq!(error.metadata["field"], "session_id");

@@ -19,8 +19,8 @@ pub struct Permit<'a> {
 }
 
 impl<'a> Permit<'a> {
-    /// Authorizes a request and counts it against the client's rate limit. `method` is the request's name in
-    /// the audit log.
+    /// Authorizes a request and counts it against the client's rate limit. `method_name` is the request's
+    /// name in the audit log.
     ///
     /// # Errors
     /// The client lacks the role in this namespace, or has exceeded its rate limit.

@@ -43,8 +43,8 @@ pub struct MalformedOperation {
 pub struct SessionResponse<R = ReadResult> {
     /// The result of the operation.
     pub outcome: OperationOutcome<R>,
-    /// The session key. If another node served the request, it is all zeros unless the response includes the
-    /// session.
+    /// The key of the session's record, a hash of the namespace and session ID. All zeros if the request was
+    /// forwarded and the other node's response did not include the session.
     pub session_key: Key,
     /// The replica ID of the node that served the request.
     pub replica_id: u32,

@@ -14,12 +14,14 @@ use crate::coordinator::{
     self, Attempt, AttemptError, Deadline, LiveSessionRecord, RequestContext, SessionOperation, SessionTarget,
 };
 
-/// What a request must wait for after its first attempt. The attempt has changed nothing.
+/// The reason why a request could not complete in its first, non-blocking attempt. That attempt has changed
+/// nothing.
 pub enum RequestWaitReason {
     /// The request must take the slow path, which handles in-flight slots, quotas, the audit log, and
     /// forwarding to another node.
     SlowPath,
-    /// This node stores the session, but its coordinator must wait, for example for a disk read.
+    /// This node stores the session and will serve the request, but must first wait for an event such as a
+    /// disk read.
     LocalCoordinator(SessionTarget, coordinator::WaitReason),
 }
 
@@ -67,8 +69,8 @@ impl Service {
         })
     }
 
-    /// Completes a request after its attempt returned `wait`. For a request that has not been attempted, pass
-    /// [`RequestWaitReason::SlowPath`].
+    /// Completes a request for which `attempt_request` returned `MustWait(wait)`. For a request that has not
+    /// been attempted, pass [`RequestWaitReason::NeedsSlowPath`].
     pub async fn resume_request(
         &self,
         permit: &Permit<'_>,
@@ -158,11 +160,11 @@ impl Service {
     }
 }
 
-/// The mode in which a request is admitted to this node.
+/// Whether an accepted request counts against this node's limit on in-flight requests.
 pub(super) enum AdmissionMode {
     /// The request takes one of the node's in-flight slots.
     WithInFlightSlot,
-    /// The node is not ready, but the request is a retry of a write that it has applied. The request runs
-    /// without an in-flight slot, and returns that write's outcome.
+    /// The request retries a write that this node has already applied, so it is accepted although the node is
+    /// not ready. It takes no in-flight slot, and returns the original write's outcome.
     RetryOfAppliedWrite,
 }

@@ -40,9 +40,9 @@ impl IdHashSecrets {
 }
 
 impl Service {
-    /// Validates the namespace and the session ID, and maps them to a session key and partition without
-    /// reading the disk. Uses the hash secret whose record is in memory, or else the current secret.
-    /// [`Self::resolve_stored_target`] checks the disk too.
+    /// Validates the namespace and the session ID, and hashes them to the session's key and partition. If
+    /// several hash secrets are configured, prefers a key whose record is in memory, and otherwise uses the
+    /// current secret. Unlike [`Self::resolve_target_checking_disk`], never reads the disk.
     pub(super) fn resolve_target(&self, namespace: &str, id: &str) -> Result<SessionTarget, Failure> {
         check_namespace(namespace)?;
         let id = ids::parse_session_id(id)?;
@@ -58,8 +58,9 @@ impl Service {
         Ok(others.find(|other| self.is_record_in_memory(other)).unwrap_or(current))
     }
 
-    /// Maps a session ID to its key and partition for the fast path. Returns `None` if the ID is invalid, if
-    /// this node cannot serve the session now, or if only a disk read can tell which secret hashed the ID.
+    /// Maps a session ID to its key and partition if the request can be served on this node without waiting.
+    /// Returns `None` if the ID is invalid, if this node cannot serve the session now, or if a disk read is
+    /// needed to find out which of several secrets hashed the ID.
     pub(super) fn resolve_local_target(&self, namespace: &str, id: &str) -> Option<SessionTarget> {
         let target = self.resolve_target(namespace, id).ok()?;
         let is_secret_known =
@@ -91,7 +92,8 @@ impl Service {
         Ok(found)
     }
 
-    /// Returns every session key and partition that a session ID may map to, one for each hash secret.
+    /// Hashes a session ID with each configured secret, and returns the resulting session keys and
+    /// partitions.
     fn targets_for_all_secrets(&self, namespace: &str, id: &str) -> Result<Vec<SessionTarget>, Failure> {
         check_namespace(namespace)?;
         let id = ids::parse_session_id(id)?;
@@ -107,8 +109,9 @@ impl Service {
         )
     }
 
-    /// Returns the session keys that a session ID may map to, one for each hash secret, with the most likely
-    /// first. If the session's record is in memory, returns only its key.
+    /// Returns the keys under which the session with this ID may be stored, with the most likely first. There
+    /// is one key for each configured secret for hashing IDs. If the session's record is in memory, returns
+    /// only its key.
     pub(super) async fn candidate_targets(
         &self,
         namespace: &str,
@@ -121,8 +124,9 @@ impl Service {
         self.targets_with_stored_first(namespace, id).await
     }
 
-    /// Returns the session keys that a session ID may map to in the permit's namespace, one for each hash
-    /// secret. A key that has a record on this node comes first.
+    /// Returns the keys under which the session with this ID may be stored in the permit's namespace. There
+    /// is one key for each configured secret for hashing IDs. A key that has a record on this node comes
+    /// first.
     pub async fn find_candidate_targets(
         &self,
         permit: &Permit<'_>,

@@ -19,11 +19,13 @@ pub struct ClockVerdict {
     pub state: ClockState,
     /// This node's wall clock minus the median of all clocks, in milliseconds.
     pub offset_ms: i64,
-    /// The expected value of [`Now::wall_minus_monotonic_ms`], in milliseconds. A deviation from it reveals
-    /// that the wall clock has jumped.
+    /// The expected difference between the wall clock and the monotonic clock
+    /// ([`Now::wall_minus_monotonic_ms`]), in milliseconds. If the actual difference deviates from it, the
+    /// wall clock has jumped.
     ///
-    /// This is the value that would put the wall clock at the median of all nodes' clocks. Until a majority
-    /// of clocks has agreed, it is the value at startup. It is `None` in a single-node cluster.
+    /// The value is chosen as if this node's wall clock showed the median of all nodes' clocks. Until a
+    /// majority of clocks has agreed, it is the difference that was measured at startup. It is `None` in a
+    /// single-node cluster.
     pub expected_ms: Option<i64>,
 }
 
@@ -40,7 +42,8 @@ pub enum ClockState {
     Alone,
     /// The clock agrees with the majority of clocks.
     Agreed,
-    /// The clocks differ by more than the allowed offset, and no majority shows which ones are wrong.
+    /// The nodes' clocks differ by more than the allowed offset. No majority of them agrees, so it is unknown
+    /// which clocks are wrong.
     Disputed,
     /// The clock is out of sync, and must not be used for timestamps or expiry checks.
     Off,
@@ -74,11 +77,11 @@ impl From<ClockError> for EngineError {
     }
 }
 
-/// The sentinel that stands for `None` in the atomic `ClockGuard::expected_wall_minus_monotonic_ms`.
+/// The value of the atomic `expected_wall_minus_monotonic_ms` field that stands for `None`.
 const NO_EXPECTED_CLOCK_DIFFERENCE: i64 = i64::MIN;
 
-/// The result of the latest comparison with the peers' clocks, mirrored in atomics so that every request can
-/// check it without a lock.
+/// Decides whether the wall clock can be trusted, based on its latest comparison with the peers' clocks. The
+/// result is stored in atomics, so that every request can check it without a lock.
 pub(super) struct ClockGuard {
     clock_offset_max_ms: u64,
     is_out_of_sync: AtomicBool,

@@ -33,8 +33,8 @@ pub struct EngineConfig {
     pub dirty_bytes_max: usize,
     /// The interval between checkpoints, in milliseconds. The default is 5,000.
     ///
-    /// Under load, a checkpoint is postponed for up to twelve intervals. The postponement ends once the log
-    /// has grown by four times the size of the changed records, or by half of `log_disk_bytes_max`.
+    /// Under load, checkpoints may be up to twelve intervals apart. The next one runs sooner if the log grows
+    /// by four times the size of the changed records, or by half of `log_disk_bytes_max`.
     pub checkpoint_interval_ms: u64,
     /// The maximum time for which a `BUFFERED` write stays unsynced, in milliseconds. The default is 100.
     pub sync_interval_ms: u64,
@@ -66,8 +66,8 @@ pub struct EngineConfig {
     pub idempotency_items_max: usize,
     /// How long an idempotency key is remembered, in milliseconds. The default is 120,000.
     pub idempotency_window_ms: u64,
-    /// How far this node's wall clock may differ from its peers' clocks, and how far ahead of it a replicated
-    /// write's timestamp may be, in milliseconds. The default is 500.
+    /// The maximum allowed difference between this node's wall clock and its peers' clocks, in milliseconds.
+    /// It also limits how far in the future a replicated write's timestamp may be. The default is 500.
     pub clock_offset_max_ms: u64,
     /// The memory limit for deferred writes (remote entries whose timestamps are too far in the future), in
     /// bytes. The default is 4 MiB.
@@ -79,8 +79,8 @@ pub struct EngineConfig {
     /// How long the background sweep takes to check every record once for expiry and idleness, in
     /// milliseconds. The default is 600,000.
     pub sweep_interval_ms: u64,
-    /// The record size from which a checkpoint may write only the changed fields (a delta) instead of the
-    /// whole record, in bytes. The default is 4 KiB.
+    /// The minimum size of a record for which a checkpoint may write only the changed fields (a delta), in
+    /// bytes. Smaller records are always written in full. The default is 4 KiB.
     ///
     /// It must not change for an existing data directory, because smaller records are read without checking
     /// for a delta.
@@ -90,12 +90,12 @@ pub struct EngineConfig {
     /// record's size. If the delta would be larger, the record is written in full. The default is 50.
     #[serde(skip)]
     pub delta_percent_max: usize,
-    /// Whether to verify the fast paths, and panic on a mismatch. This is slow, and is meant for tests and
-    /// simulations.
+    /// Whether to check each optimized write path against the unoptimized one, and panic on a mismatch. This
+    /// is slow, and is meant for tests and simulations.
     ///
-    /// Each change that patches a record's bytes, or decodes only part of the record (an excerpt), is
-    /// compared with the same change on the fully decoded session. When a checkpoint writes only a record's
-    /// changed fields, the record is compared with what a restart would read.
+    /// Some writes patch a record's bytes, or decode only part of the record (an excerpt). Each is compared
+    /// with the same write on the fully decoded session. When a checkpoint stores only a record's changed
+    /// fields, the record is compared with what a restart would read.
     #[serde(skip)]
     pub verify_excerpts: bool,
 }

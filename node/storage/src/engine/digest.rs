@@ -47,7 +47,7 @@ impl PartitionDigest {
     }
 }
 
-/// Returns a record's contribution to the digest.
+/// Hashes a record's key and encoded state. A partition's digest is the sum of these hashes.
 pub(super) fn hash_record(key: &Key, state: &[u8]) -> u128 {
     xxh3_128_with_seed(state, xxh3_64(&key.0))
 }

@@ -7,7 +7,8 @@ use tokio::sync::watch;
 
 use super::Engine;
 
-/// The time until which this node is caught up well enough with its peers to serve requests.
+/// The time until which this node's data counts as fresh enough to serve requests. Replication sets this
+/// deadline.
 pub(super) struct FreshnessDeadline {
     /// The deadline on the monotonic clock, in microseconds. It is atomic so that every request can check it
     /// without a lock.
@@ -32,14 +33,15 @@ impl Engine {
         deadline.deadline_sender.send_replace(until);
     }
 
-    /// Returns whether this node is caught up well enough with its peers to serve requests.
+    /// Returns whether this node's replicated data is fresh enough to serve requests.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
         let micros = self.shared.freshness_deadline.deadline_micros.load(Ordering::Relaxed);
         micros == u64::MAX || self.shared.env.clock.monotonic() < Duration::from_micros(micros)
     }
 
-    /// Waits until [`Self::is_caught_up`] returns `wanted`.
+    /// Waits until this node has caught up with its peers if `should_be_caught_up` is true, or until it has
+    /// fallen behind if it is false. See [`Self::is_caught_up`].
     pub async fn wait_for_caught_up_state(&self, wanted: bool) {
         let mut changes = self.shared.freshness_deadline.deadline_sender.subscribe();
         loop {

@@ -118,8 +118,8 @@ impl Engine {
         &self.shared.config
     }
 
-    /// Returns the in-memory summary of the global partition, which stores policies and global logouts. The
-    /// summary shows when a request can skip reading that partition's records.
+    /// Returns a lock-free summary of the global partition, which stores policies and global logouts.
+    /// Requests use it to check for a logout or a policy change without reading a record.
     pub fn global_partition_filter(&self) -> &partition::GlobalPartitionFilter {
         &self.shared.global_partition_filter
     }

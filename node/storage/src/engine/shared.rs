@@ -29,8 +29,8 @@ use crate::store::Store;
 /// A partition's state behind its mutex, with a notifier for the tasks that wait on the partition.
 pub(super) struct PartitionCell {
     pub(super) state: Mutex<PartitionState>,
-    /// Notified when the partition's version vector advances. Also notified when the data of a partition that
-    /// moved to other nodes has been deleted, after which the partition accepts data again.
+    /// Notified when the partition's version vector advances. If the partition has moved to other nodes, also
+    /// notified once its old data is deleted and it can accept data again.
     pub(super) vector_advanced_notify: Notify,
 }
 

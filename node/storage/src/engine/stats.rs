@@ -18,7 +18,7 @@ pub(super) struct EventCounters {
 /// A snapshot of the engine's metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EngineStats {
-    /// The number of session records, whether in memory or only on disk.
+    /// The number of records in all partitions, whether in memory or only on disk.
     pub records: u64,
     /// The number of records for which this node has only some writes, and not the full state.
     pub partial_records: u64,

@@ -201,7 +201,10 @@ pub async fn all_log_entries(engine: &Engine) -> Vec<LogEntry> {
             loop {
                 let page = engine.read_origin_entries(partition, *origin, seq, 2_000).await.unwrap();
                 let Some(last) = page.last() else { break };
-                assert!(page.iter().map(|entry| entry.seq).eq(seq + 1..=last.seq), "a hole");
+                assert!(
+                    page.iter().map(|entry| entry.seq).eq(seq + 1..=last.seq),
+                    "the log must have no gaps"
+                );
                 seq = last.seq;
                 entries.extend(page);
             }

@@ -14,8 +14,8 @@ impl Engine {
 
     /// Returns this node's wall clock minus the median of all nodes' clocks, in milliseconds.
     ///
-    /// This method holds no lock after it returns. Borrowing the value from a subscription instead could
-    /// deadlock, because the task that updates it holds other locks that the caller may need next.
+    /// Prefer this method to borrowing the value from `clock_verdicts`. A borrow keeps the channel locked,
+    /// which can deadlock with the task that updates the channel while it holds other locks.
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {
         self.shared.clock_guard.verdict_sender.borrow().offset_ms
@@ -48,8 +48,8 @@ impl EngineShared {
         self.clock_guard.trusted_wall_ms(self.env.clock.now())
     }
 
-    /// Returns the wall clock time in milliseconds, or `None` if the clock is not verified well enough to
-    /// delete records.
+    /// Returns the wall clock time in milliseconds if it is reliable enough for deleting expired records.
+    /// That requires a clock that agrees with the majority of nodes, or a single-node cluster.
     pub(super) fn wall_ms_for_deletion(&self) -> Option<u64> {
         self.clock_guard.wall_ms_for_deletion(self.env.clock.now())
     }

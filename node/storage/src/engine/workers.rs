@@ -14,8 +14,8 @@ use super::cleanup::schedule::SweepSchedule;
 use super::error::EngineError;
 use super::shared::EngineShared;
 
-/// How often to check whether the wall clock has caught up with replicated writes that were deferred because
-/// of a future timestamp, in milliseconds.
+/// How often to check for deferred writes that can now be applied, in milliseconds. A replicated write is
+/// deferred while its timestamp is too far ahead of the wall clock.
 const DEFERRED_WRITE_POLL_INTERVAL_MS: u64 = 50;
 
 impl Engine {

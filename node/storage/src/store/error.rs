@@ -30,8 +30,7 @@ pub enum StoreError {
 
 impl StoreError {
     /// Returns whether this error means that the disk has failed, so that further writes cannot be trusted.
-    /// That is true of every error except `Corrupt`, because one corrupt value implies nothing about the
-    /// others.
+    /// This is true for every error except `Corrupt`, which affects only the value that was read.
     #[must_use]
     pub fn is_disk_failure(&self) -> bool {
         !matches!(self, Self::Corrupt { .. })

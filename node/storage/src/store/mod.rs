@@ -43,12 +43,13 @@ pub enum Tree {
     Log = 2,
     /// Session records, keyed by partition and session key.
     Records = 3,
-    /// Each partition's checkpoint metadata, such as its version vector and digest.
+    /// Each partition's metadata as of the last checkpoint, such as its version vector and its digest (a hash
+    /// of all its records).
     Partitions = 4,
     /// Raft's log, vote and state machine.
     Raft = 5,
-    /// The fields of large records that have changed since their full copies were written to
-    /// [`Self::Records`]. The keys are the same as in that tree.
+    /// Incremental updates for large records. Each value contains the fields that changed since the whole
+    /// record was last written to [`Self::Records`], under the same key.
     Deltas = 6,
 }
 

@@ -31,8 +31,8 @@ pub struct SimStore {
 pub enum Crash {
     /// All unsynced data is lost.
     Clean,
-    /// The oldest unsynced batches survive and the rest are lost, with the cutoff chosen at random. Unsynced
-    /// log changes get a separate random cutoff. Anything from none to all of the data may survive.
+    /// Only some unsynced data survives: a random number of the oldest unsynced batches, from none to all.
+    /// The number of unsynced log changes that survive is chosen separately.
     Torn {
         /// The random seed that determines how much survives.
         seed: u64,
@@ -100,8 +100,8 @@ impl SimDisk {
         state.handle_generation += 1;
     }
 
-    /// Makes the next sync fail, along with all later writes and syncs until the disk is reopened. A crash
-    /// before that sync cancels the fault.
+    /// Injects a fault that makes the next sync fail. All writes and syncs after it also fail, until the disk
+    /// is reopened. If the disk crashes before the next sync, the fault is canceled.
     pub fn fail_next_sync(&self) {
         self.state.lock().injected_faults.should_fail_next_sync = true;
     }

@@ -150,7 +150,7 @@ async fn removing_a_grant_affects_open_connections_and_streams() {
     );
     wait_until_none_is_served(&mut probes).await;
     fixture.reload_grants("");
-    wait_until("streams that need no role end with the last grant", async || {
+    wait_until("role-free streams close when the last grant is removed", async || {
         layouts.message().await.is_err()
     })
     .await;

@@ -94,7 +94,7 @@ async fn open_streams_until_evicted(
     let mut grpc = Grpc::new(fixture.daemon.cluster.channel_as_client(0, &path.user_name()));
     let mut streams = Vec::new();
     while !fixture.read_log().contains(EVICTION_LOG_MESSAGE) {
-        assert!(streams.len() < 100, "{path:?} is not limited");
+        assert!(streams.len() < 100, "{path:?} must be limited");
         let messages = stream::iter([message.clone()]).chain(stream::pending().take(is_pipeline.into()));
         grpc.ready().await.unwrap();
         let mut stream = grpc
@@ -208,7 +208,7 @@ async fn run_hostile_scripts(fixture: &SecuredNode, rounds: &Cell<u64>) {
     {
         assert!(reply.as_ref().unwrap().contains(TIMEOUT_ERROR_TEXT), "{reply:?}");
     }
-    assert!(rounds.get() > before + 3, "the bystander had to wait for the scripts");
+    assert!(rounds.get() > before + 3, "scripts must not block other clients");
 }
 
 async fn stall_a_subscriber(fixture: &SecuredNode) {
@@ -285,6 +285,9 @@ async fn anonymous_viewers_do_not_lock_anyone_out_of_the_console() {
         assert!(wait_for_console_event(&mut page).await);
         pages.push(page);
     }
-    wait_until("the oldest page has ended", async || !wait_for_console_event(&mut pages[0]).await).await;
+    wait_until("the oldest page's event stream is closed", async || {
+        !wait_for_console_event(&mut pages[0]).await
+    })
+    .await;
     assert!(operator.is_served().await);
 }

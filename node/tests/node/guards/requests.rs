@@ -73,7 +73,11 @@ async fn every_rpc_enforces_grants_and_rate_limits() {
     for path in &paths.collect::<Vec<_>>() {
         let Some((_, role)) = METHOD_ROLES.iter().find(|(known, _)| known == path) else {
             let rejected = call_rpc(&fixture.node.channel, path, OWN_NAMESPACE).await.unwrap_err();
-            assert_eq!(error_reason(&rejected), "NODE_CERTIFICATE_REQUIRED", "{path} has no role");
+            assert_eq!(
+                error_reason(&rejected),
+                "NODE_CERTIFICATE_REQUIRED",
+                "{path} must require a node certificate"
+            );
             continue;
         };
         assert_eq!(
@@ -160,12 +164,12 @@ async fn every_redis_command_enforces_login_grants_and_rate_limits() {
         assert_eq!(
             run("redis").await == ProbeOutcome::Served,
             role == Role::Read,
-            "{command} with the role read"
+            "{command} with the read role"
         );
         assert_eq!(
             run("http").await == ProbeOutcome::Served,
             matches!(role, Role::Read | Role::App),
-            "{command} with the role app"
+            "{command} with the app role"
         );
         wait_until(command, async || run("script").await == ProbeOutcome::Throttled).await;
         if role == Role::Export {
@@ -175,7 +179,11 @@ async fn every_redis_command_enforces_login_grants_and_rate_limits() {
         }
         // Subscriptions do not belong to a database, so grants are checked for each message instead.
         if !command.contains("SUBSCRIBE") {
-            assert_eq!(run("grpc").await, ProbeOutcome::Denied, "{command} of another tenant");
+            assert_eq!(
+                run("grpc").await,
+                ProbeOutcome::Denied,
+                "{command} must be denied for another tenant"
+            );
         }
         if role != Role::Read {
             assert_denied_indirectly(&mut fixture.connect_redis_as("redis").await, &parts).await;

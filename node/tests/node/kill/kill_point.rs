@@ -65,5 +65,5 @@ impl KillPoint {
 
 async fn wait_for_writes(written: &mut watch::Receiver<u64>, writes: u64) {
     let waited = tokio::time::timeout(WAIT_TIMEOUT, written.wait_for(|written| *written >= writes)).await;
-    waited.expect("the writes did not go on").expect("the writers ended");
+    waited.expect("timed out waiting for writes").expect("the writers must still be running");
 }

@@ -99,7 +99,7 @@ impl CrashTestCluster {
         for index in 0..self.config_files.len() {
             let node = self.cluster.connect_to_process(index).await;
             let incarnation = node.status().await.unwrap().incarnation;
-            assert!(incarnation > self.last_incarnations[index], "a start that was not counted");
+            assert!(incarnation > self.last_incarnations[index], "each start must increase the incarnation");
             self.last_incarnations[index] = incarnation;
             nodes.push(node);
         }
@@ -153,7 +153,7 @@ async fn run_crash_cycles(nodes: &[(&'static str, &'static str)], cycles: u64) {
         let durable_writes: u64 =
             crash_cluster.sessions.iter().flatten().flatten().map(TrackedSession::durable_write_count).sum();
         println!("{durable_writes} synced writes are kept");
-        assert!(durable_writes > cluster_cycles.len() as u64, "too little was written to prove anything");
+        assert!(durable_writes > cluster_cycles.len() as u64, "too few durable writes for a meaningful test");
     }
 }
 

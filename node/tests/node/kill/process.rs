@@ -64,8 +64,8 @@ impl NodeProcess {
     ) {
         let waited =
             tokio::time::timeout(WAIT_TIMEOUT, self.log_events.wait_for(|seen| condition(seen))).await;
-        let ended = || panic!("the process ended before {description}");
-        waited.unwrap_or_else(|_| panic!("never {description}")).unwrap_or_else(|_| ended());
+        let ended = || panic!("the process exited while waiting for: {description}");
+        waited.unwrap_or_else(|_| panic!("timed out waiting for: {description}")).unwrap_or_else(|_| ended());
     }
 
     /// Kills the process with SIGKILL.

@@ -52,7 +52,9 @@ pub(crate) async fn write_until_node_fails(
                 _ => TrackedSession::create(&mut client).await.map(Some),
             }
         };
-        let done = tokio::time::timeout(WAIT_TIMEOUT, next).await.expect("a call without an end");
+        let done = tokio::time::timeout(WAIT_TIMEOUT, next)
+            .await
+            .expect("the request must complete within the timeout");
         match done {
             Ok(created) => sessions.extend(created),
             Err(_) => return sessions,

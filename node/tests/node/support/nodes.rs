@@ -188,7 +188,9 @@ pub(crate) async fn wait_until(description: &str, mut condition: impl AsyncFnMut
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(WAIT_TIMEOUT, reached).await.unwrap_or_else(|_| panic!("never {description}"));
+    tokio::time::timeout(WAIT_TIMEOUT, reached)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting for: {description}"));
 }
 
 /// Starts the first `count` nodes in order, and waits until they are connected and agree on the layout.
@@ -210,7 +212,7 @@ pub(crate) async fn wait_for_stable_cluster(nodes: &[TestNode]) {
         })
         .await;
     }
-    wait_until("one layout serves at all nodes", || async {
+    wait_until("all nodes are ready with the same layout", || async {
         let mut layouts = BTreeSet::new();
         for node in nodes {
             let status = node.status().await.unwrap();
@@ -244,7 +246,7 @@ async fn open_store(config: &Config) -> Arc<SledStore> {
             }
         }
     };
-    tokio::time::timeout(WAIT_TIMEOUT, opened).await.expect("the disk stayed open")
+    tokio::time::timeout(WAIT_TIMEOUT, opened).await.expect("timed out waiting for the store to close")
 }
 
 /// Returns a loopback address that stays free until its node starts, and while that node is stopped.

@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::Level;
 
-/// Arguments of `run`.
+/// The arguments of the `run` command, which simulates many seeds and checks the invariants.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -36,8 +36,8 @@ pub(crate) struct RunArgs {
     /// Number of seeds to run in parallel [default: number of CPU cores].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) jobs: Option<u16>,
-    /// Also fail if a fault kind never had an effect or, in runs with Redis clients, if no Redis write was
-    /// acknowledged during it.
+    /// Also fail if some kind of fault never had an effect. In runs with Redis clients, also fail if no Redis
+    /// write was acknowledged during some kind of fault.
     #[arg(long)]
     pub(crate) require_coverage: bool,
     /// Print progress as plain lines instead of a progress bar.
@@ -45,7 +45,7 @@ pub(crate) struct RunArgs {
     pub(crate) plain: bool,
 }
 
-/// Arguments of `drill`.
+/// The arguments of the `drill` command, which simulates an outage that a TOML file describes.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -73,7 +73,7 @@ pub(crate) struct DrillArgs {
     pub(crate) jobs: Option<u16>,
 }
 
-/// Arguments of `plants`.
+/// The arguments of the `plants` command, which checks that the simulator detects deliberately injected bugs.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

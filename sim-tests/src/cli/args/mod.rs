@@ -49,7 +49,7 @@ pub(crate) enum Command {
     Drill(DrillArgs),
     /// Check that the simulator detects deliberately injected bugs.
     Plants(PlantsArgs),
-    /// Print the trace hash of one run.
+    /// Print a hash of all events in one run (the trace hash).
     #[command(hide = true)]
     Hash(HashArgs),
 }

@@ -21,12 +21,13 @@ pub(crate) struct PlanArgs {
     /// Load a saved plan instead of generating one from a seed.
     #[arg(long, value_name = "FILE.json")]
     pub(crate) plan: Option<PathBuf>,
-    /// Fail unless this build has this plan version. Other versions generate different plans from a seed.
+    /// Fail unless this build's plan generator has this version. Other versions generate a different plan
+    /// from the same seed.
     #[arg(long, value_name = "VERSION")]
     pub(crate) plan_version: Option<u32>,
 }
 
-/// Arguments of `replay`.
+/// The arguments of the `replay` command, which runs one seed or saved plan again.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -45,7 +46,7 @@ pub(crate) struct ReplayArgs {
     pub(crate) verbose: bool,
 }
 
-/// Arguments of `shrink`.
+/// The arguments of the `shrink` command, which reduces a failing simulation plan to a smaller one.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

@@ -31,8 +31,9 @@ pub(crate) struct BatchStats {
     pub(crate) request_counts: RequestCounts,
     pub(crate) redis_request_counts: RedisRequestCounts,
     pub(crate) fault_coverage: FaultCoverage,
-    /// The number of runs that violated no invariant, but stopped before the final comparison of replicas.
-    /// That happens when a clock fault creates writes with future timestamps, which other nodes hold back.
+    /// The number of runs that stopped early without violating an invariant. A run stops early if a clock
+    /// fault gave writes future timestamps: other nodes delay those writes, so the replicas cannot be
+    /// compared at the end.
     pub(crate) early_ended_run_count: u64,
     pub(crate) failed_seeds: Vec<FailedSeed>,
 }

@@ -192,7 +192,8 @@ impl World {
         self.schedule_after_us(OPERATOR_RETRY_INTERVAL_US, move |world| world.keep_removing_lost_node(node));
     }
 
-    /// Waits until a node's previous replica has been removed, and then starts the node with its empty disk.
+    /// Waits until a wiped node's old replica ID has been removed from the cluster, and then starts the node
+    /// so that it joins as a new member.
     fn rejoin_after_removal(&mut self, node: NodeId) {
         if self.replica_id_of_node(node).is_some() {
             self.schedule_after_us(OPERATOR_POLL_INTERVAL_US, move |world| world.rejoin_after_removal(node));
@@ -223,8 +224,8 @@ impl World {
         self.record_event(RunEvent::FencingFailed { node });
     }
 
-    /// Returns the nodes that still run after their removal, or that serve although the cluster must reject
-    /// them.
+    /// Returns the nodes that should have been fenced off, but were not. These are removed nodes that are
+    /// still running, and nodes with a wiped or cloned disk that are serving requests.
     pub(in crate::core_level) fn nodes_that_escaped_fencing(&self) -> Vec<NodeId> {
         let is_removed = |machine: &SimMachine| {
             machine

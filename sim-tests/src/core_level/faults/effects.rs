@@ -4,7 +4,7 @@ use super::World;
 use crate::plan::NodeId;
 use crate::record::NodeState;
 
-/// The condition that shows that a fault had an effect.
+/// An observable condition that proves that an injected fault actually affected a node.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::core_level) enum ExpectedEffect {
     /// The node has read its faulty wall clock.
@@ -15,15 +15,15 @@ pub(in crate::core_level) enum ExpectedEffect {
     CorruptionDetected(NodeId),
     /// A disk operation of the node was delayed.
     DiskOperationDelayed(NodeId),
-    /// The node is ready.
+    /// The node is ready to serve requests.
     NodeReady(NodeId),
     /// The node has stopped, because the cluster rejected or removed it.
     NodeFenced(NodeId),
 }
 
 impl World {
-    /// Checks whether the expected effect of each fault has occurred, and records the faults for which it
-    /// has.
+    /// Checks each injected fault for its expected effect, and records the faults whose effect has now
+    /// occurred.
     pub(in crate::core_level) fn check_fault_effects(&mut self) {
         let pending: Vec<(usize, ExpectedEffect)> = self
             .fault_tracker

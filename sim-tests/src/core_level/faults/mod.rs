@@ -30,8 +30,8 @@ pub(super) struct FaultTracker {
     started_fault_indexes: BTreeSet<usize>,
     /// The indexes of the faults that have had an effect on a node or a message.
     effective_fault_indexes: BTreeSet<usize>,
-    /// For each fault that has had no effect yet, the condition that would show an effect. The key is the
-    /// fault's index.
+    /// The condition that would prove that a fault affected a node, by fault index. A fault is listed only
+    /// until that condition occurs.
     expected_effects_by_fault: BTreeMap<usize, ExpectedEffect>,
     disk_backups_by_fault: BTreeMap<usize, DiskBackup>,
     /// The nodes that each `RegionLost` fault destroyed.
@@ -73,8 +73,7 @@ impl FaultTracker {
 }
 
 impl World {
-    /// Schedules the start and the end of every fault in the plan. The plan's times count from the moment of
-    /// this call.
+    /// Schedules the start and the end of every planned fault. The planned times are relative to this call.
     pub(super) fn schedule_faults(&mut self) {
         for (fault_index, planned) in self.fault_tracker.planned_faults.clone().into_iter().enumerate() {
             let at_us = planned.at_ms * 1_000;

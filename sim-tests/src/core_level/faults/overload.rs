@@ -19,18 +19,19 @@ use crate::plan::SessionId;
 /// session.
 const BURST_REQUEST_COUNT: u64 = 150;
 
-/// The number of sessions that are created during a `LongOutage` fault. Their writes fill the smallest
-/// replication log that a plan can configure several times over.
+/// The number of sessions that are created while a `LongOutage` fault keeps a node down. These writes are
+/// several times larger than the smallest replication log that a simulation can configure.
 const SESSIONS_CREATED_PER_OUTAGE: u64 = 64;
 
 /// The number of reads of nonexistent session IDs that one overload fault sends.
 const UNKNOWN_ID_READS_PER_BURST: u32 = 50;
 
-/// The first session number for background load. All other sessions that a run creates have lower numbers.
+/// The number of the first session that is created as background load. Sessions created for other purposes
+/// have lower numbers.
 const FIRST_BACKGROUND_SESSION_NUMBER: u32 = 2_000_000;
 
-/// The first session number for reads of nonexistent sessions. No session with this or a higher number is
-/// ever created.
+/// The first number in the range of sessions that are never created. Overload faults read sessions in this
+/// range to trigger lookups of unknown IDs.
 const FIRST_NONEXISTENT_SESSION_NUMBER: u32 = 3_000_000;
 
 const BACKGROUND_ATTRIBUTE_BYTES: usize = 256;
@@ -40,8 +41,8 @@ const BACKGROUND_ATTRIBUTE_BYTES: usize = 256;
 const BACKGROUND_SESSION_TTL_MS: u64 = 24 * 3_600_000;
 
 impl World {
-    /// Schedules an overload burst: reads and creations spread over the fault's duration, and reads of
-    /// unknown IDs at its start.
+    /// Schedules the requests of an overload fault. Session reads and creations are spread over the fault's
+    /// duration, and a burst of reads of unknown IDs is sent at its start.
     pub(super) fn inject_overload(&mut self, fault_index: usize, region: usize) {
         for _ in 0..BURST_REQUEST_COUNT {
             let request = if self.rng.random_bool(0.5) {

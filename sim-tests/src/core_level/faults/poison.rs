@@ -18,8 +18,9 @@ use crate::record::RunEvent;
 /// attribute, a node has accepted a forged entry.
 pub(in crate::core_level) const POISON_ATTRIBUTE: &str = "poison";
 
-/// Returns whether a log entry's payload contains `POISON_ATTRIBUTE`, which marks forged entries. Payloads
-/// that were replaced with random bytes or zeros are not detected.
+/// Returns whether a log entry's payload contains `FORGED_ENTRY_MARKER_ATTRIBUTE`, which the simulator adds
+/// to the entries that it forges. This does not detect payloads that were replaced with random bytes or
+/// zeros.
 pub(in crate::core_level) fn contains_poison_attribute(fragment: &[u8]) -> bool {
     fragment.windows(POISON_ATTRIBUTE.len()).any(|bytes| bytes == POISON_ATTRIBUTE.as_bytes())
 }
@@ -48,8 +49,8 @@ impl PoisonFaultTracker {
         self.target_and_count_by_fault.remove(&fault_index);
     }
 
-    /// Returns the index of a `Poison` fault that targets `node` and may corrupt one more log entry. The
-    /// entry is counted against that fault's limit.
+    /// Finds a `Poison` fault that targets `node` and has not reached its limit of corrupted log entries.
+    /// Counts one more entry against that limit, and returns the fault's index.
     fn try_reserve_poisoned_entry(&mut self, node: NodeId) -> Option<usize> {
         let can_poison = |(target, count): &&mut (NodeId, usize)| {
             *target == node && *count < POISONED_ENTRIES_PER_FAULT_MAX
@@ -96,7 +97,7 @@ impl World {
         self.poison_random_entry(process, entries)
     }
 
-    /// Applies entries after a random delay, as if they had arrived over another route.
+    /// Applies replicated log entries on a node after a random delay, to simulate late or duplicate delivery.
     fn apply_entries_after_delay(
         &mut self,
         process: (NodeId, u64),

@@ -95,8 +95,9 @@ impl World {
         self.schedule_on_node(process, jittered_ms * 1_000, move |world| world.dial_peer(process, peer));
     }
 
-    /// Returns whether a node may accept a link from `caller` without violating fencing. It may if the
-    /// planned removal of `caller` is not committed yet, or is not yet in the node's `membership`.
+    /// Returns whether the removal of `caller` from the cluster is still in progress, so that accepting its
+    /// connection is not a fencing violation. This is the case if the removal is planned but not committed,
+    /// or is committed but not yet in the accepting node's `membership`.
     fn may_accept_fenced_peer(&self, caller: NodeId, replica: ReplicaId, membership: &Membership) -> bool {
         let state = self.raft.committed_state();
         let is_removal_committed =

@@ -32,8 +32,8 @@ pub(super) enum Frame {
     Close,
 }
 
-/// A simulated connection between two nodes. Both arrays are indexed by side: 0 for the node that dialed, and
-/// 1 for the node that accepted. Each stream carries the frames that its side sends.
+/// A simulated connection between two nodes. Each array has one element per side: index 0 is the node that
+/// dialed, and index 1 is the node that accepted. A side's stream carries the frames that it sends.
 pub(super) struct LinkConnection {
     ends: [ConnectionEnd; 2],
     outgoing_streams: [FrameStream; 2],
@@ -51,7 +51,8 @@ struct ConnectionEnd {
     is_applying_batch: bool,
 }
 
-/// The replication state of one end of a connection. It exists once the handshake has identified the peer.
+/// The state of one end of a connection after the handshake: the peer's identity, the link ID, and the codecs
+/// for log entries.
 struct EstablishedLink {
     peer_origin: Origin,
     id: u64,
@@ -102,7 +103,7 @@ impl World {
         self.send_frame(conn, side, Frame::EntryBatch(batch.into()));
     }
 
-    /// Registers a connection as the node's replication link to `peer`, after a successful handshake. If the
+    /// Registers a connection as the node's replication link to a peer, after a successful handshake. If the
     /// node already has a link to that peer, one of the two links is closed.
     fn register_link(&mut self, connection_id: u64, connection_side: usize, peer_origin: Origin) {
         let Some(open) = self.connections.get(&connection_id) else { return };

@@ -96,8 +96,8 @@ impl World {
         });
     }
 
-    /// Waits until this node's disk has synced the writes that `dots` identify, and then confirms those
-    /// writes to the nodes that accepted them.
+    /// Waits until this node has synced the replicated writes `dots` to disk, and then acknowledges each
+    /// write to the node where it originated.
     fn confirm_writes_after_disk_sync(&mut self, process: (NodeId, u64), dots: Vec<(Partition, Dot)>) {
         if dots.is_empty() {
             return;

@@ -18,8 +18,8 @@ use crate::record::{IdVersion, ObservedState, Rejection, RequestResult, RunEvent
 
 type WeakWorld = Weak<Mutex<World>>;
 
-/// Spawns one task for each simulated client. The planned times of the clients' operations count from the
-/// moment of this call.
+/// Spawns one task for each simulated client. The planned times of the clients' operations are relative to
+/// this call.
 #[allow(clippy::disallowed_methods, reason = "clients are part of the world, not of a node")]
 pub(in crate::core_level) fn spawn_clients(world: &mut World) {
     let mut by_client: BTreeMap<u16, Vec<(usize, PlannedOperation)>> = BTreeMap::new();
@@ -89,11 +89,11 @@ async fn send_operation(
 }
 
 impl World {
-    /// Returns whether the planned create request `operation` may be sent.
+    /// Returns whether the create request `operation` may be sent now.
     ///
-    /// A session ID may be created a second time only while the first session cannot have expired. Otherwise
-    /// the same ID would name a new session, and the invariant checks would mix up the histories of the two
-    /// sessions.
+    /// The first create request for a session is always allowed. A repeat is allowed only before the session
+    /// can have expired. After that, the repeat would create a second session with the same ID, and the
+    /// invariant checks would confuse the two.
     fn may_send_create_request(&mut self, operation: &PlannedOperation) -> bool {
         let now_us = self.now_us();
         let first_us =
@@ -164,7 +164,8 @@ impl World {
 }
 
 impl ClientSessions {
-    /// Returns which of the session's IDs an operation sends. A retry sends the same ID as the first attempt.
+    /// Chooses the session ID that an operation sends: the original ID, or one that a rotation assigned. A
+    /// retry sends the same ID as the first attempt.
     fn select_presented_id(&mut self, operation_index: usize, operation: &PlannedOperation) -> IdVersion {
         if !operation.action.presents_session_id() {
             return IdVersion::Original;

@@ -5,7 +5,7 @@ use sojourn_node::session::SecretHash;
 
 use crate::record::IdVersion;
 
-/// Returns the hash that represents a session ID in a record.
+/// Converts a simulated session ID to the ID hash that a session record stores. The conversion is reversible.
 pub(in crate::core_level) fn session_id_to_hash(id: IdVersion) -> SecretHash {
     match id {
         IdVersion::Original => SecretHash::ORIGINAL_ID,
@@ -13,7 +13,8 @@ pub(in crate::core_level) fn session_id_to_hash(id: IdVersion) -> SecretHash {
     }
 }
 
-/// Returns the session ID that a hash represents. This is the inverse of `session_id_to_hash`.
+/// Converts the ID hash in a session record back to the simulated session ID. This is the inverse of
+/// `session_id_to_hash`.
 pub(super) fn hash_to_session_id(secret: SecretHash) -> IdVersion {
     match u128::from_be_bytes(secret.0).checked_sub(1) {
         None => IdVersion::Original,

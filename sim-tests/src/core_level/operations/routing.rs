@@ -64,8 +64,8 @@ fn rejected_result(rejection: Rejection) -> RequestResult {
     RequestResult::Rejected(rejection)
 }
 
-/// Returns the nodes that serve `partition`, in the order in which a client tries them. The nodes of `region`
-/// come first, rotated round-robin.
+/// Returns the nodes that serve `partition`, in the order in which a client tries them. The nodes in the
+/// client's `region` come first, and their order rotates between calls to spread the load.
 fn candidate_nodes(weak_world: &Weak<Mutex<World>>, region: usize, partition: Partition) -> Vec<NodeId> {
     let Some(sim) = weak_world.upgrade() else { return Vec::new() };
     let mut world = sim.lock();

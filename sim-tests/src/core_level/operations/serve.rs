@@ -36,8 +36,8 @@ pub(super) struct NodeResponse {
 enum RequestSuccess {
     Read(ObservedState, Bytes),
     Written(Bytes),
-    /// A successful revocation. The fields are its causal token, and the token for polling which regions have
-    /// applied it.
+    /// A successful revocation. The first field is its causal token. The second is a token for polling which
+    /// regions have applied the revocation.
     Revoked(Bytes, Bytes),
 }
 

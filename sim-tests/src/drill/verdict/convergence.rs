@@ -8,8 +8,8 @@ use crate::record::{NodeState, Phase, RunEvent};
 /// Returns how long the replicas took to converge after all faults ended. They have converged when all
 /// running nodes report equal digests (content hashes).
 ///
-/// If the periodic samples never show that, measures until the run's final comparison of replicas instead.
-/// Returns `None` if the run reached neither point.
+/// If the nodes' periodic reports never show equal digests, returns the time until the end-of-run comparison
+/// of replicas began. Returns `None` if the run stopped before that.
 pub(super) fn convergence_time_ms(timeline: &[(u64, RunEvent)]) -> Option<u64> {
     let healed_us = phase_start_us(timeline, Phase::Heal)?;
     let equal_us =

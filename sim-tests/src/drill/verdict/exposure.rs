@@ -7,8 +7,8 @@ use crate::plan::{Action, Plan, SessionId};
 use crate::prose::{ClusterNames, format_count, format_duration_ms};
 use crate::record::{ObservedState, Rejection, RequestResult};
 
-/// Statistics on how often, and for how long, sessions were still accepted after their logout. They cover one
-/// group of logouts over all runs.
+/// Statistics on how often, and for how long, sessions were still accepted after their logout. They cover
+/// either the logouts during a fault or those with no fault, over all runs.
 #[derive(Debug, Default)]
 struct LogoutExposureStats {
     logout_count: u64,
@@ -21,10 +21,11 @@ struct LogoutExposureStats {
 /// How long one region accepted one session after its logout. Windows are ordered by their length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct LogoutExposureWindow {
-    /// The time from the logout to the last accepted request.
+    /// The time from the logout until the last request that the region still accepted with the logged-out
+    /// session.
     logout_to_last_acceptance_ms: u64,
-    /// The time from the logout until the region began to reject the session consistently. `None` if no
-    /// request was rejected after the last accepted one.
+    /// The time from the logout until the region stopped accepting the session, as shown by the first
+    /// rejection after the last accepted request. It is `None` if there was no such rejection.
     logout_to_rejection_ms: Option<u64>,
     logout_region: usize,
     accepting_region: usize,

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::record::{Phase, RunEvent};
 
-/// Describes the average node's gossip bandwidth and number of connected peers. The bandwidth is measured
-/// between each node's last two samples before the workload ends. Returns `None` for a core-level simulation,
-/// which does not count gossip bytes.
+/// Returns a sentence with the average gossip bandwidth per node and the average number of connected peers,
+/// both measured at the end of the workload. Returns `None` for a simulation of only the core logic, which
+/// does not count gossip bytes.
 pub(super) fn describe_gossip_traffic(timeline: &[(u64, RunEvent)]) -> Option<String> {
     let mut samples: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (at_us, event) in

@@ -26,8 +26,9 @@ pub struct DrillVerdict {
     total_simulated_us: u64,
     acknowledged_write_count: u64,
     longest_convergence_ms: Option<u64>,
-    /// The number of runs that violated no invariant, but stopped before the final comparison of replicas.
-    /// That happens when a clock fault creates writes with future timestamps, which other nodes hold back.
+    /// The number of runs that stopped early without violating an invariant. A run stops early if a clock
+    /// fault gave writes future timestamps: other nodes delay those writes, so the replicas cannot be
+    /// compared at the end.
     early_ended_run_count: u64,
     /// The number of planned faults that could not be applied, over all runs.
     skipped_fault_count: u64,
@@ -36,15 +37,15 @@ pub struct DrillVerdict {
     /// A sentence that reports how much bandwidth nodes spent on gossip. It comes from the first run that
     /// measured this.
     gossip_traffic_summary: Option<String>,
-    /// The request statistics of each region, by region index. Each pair covers the requests sent while no
-    /// fault was active, and those sent during a fault.
+    /// Request statistics by region index. Each value is a pair: `(requests sent with no fault active,
+    /// requests sent during a fault)`.
     request_stats_by_region: BTreeMap<usize, (RequestStats, RequestStats)>,
     logout_exposure: LogoutExposureReport,
 }
 
 impl DrillVerdict {
-    /// Adds a finished run to the combined results. The run must have been started with `keep_timeline`,
-    /// because the statistics are computed from its events.
+    /// Adds a finished run to the combined results. The run must have recorded all of its events
+    /// (`keep_timeline`), because the statistics are computed from them.
     pub fn record_run(&mut self, plan: &Plan, outcome: &RunOutcome) {
         self.run_count += 1;
         self.total_simulated_us += outcome.simulated_duration_us;
@@ -92,8 +93,8 @@ impl DrillVerdict {
         self.failed_seeds_and_messages.first().map(|(seed, _)| *seed)
     }
 
-    /// Formats the combined results as lines of text. `plan` can be the plan of any run, because all runs
-    /// have the same cluster and faults.
+    /// Formats the combined results of all runs as lines of text. `plan` can be the simulation plan of any of
+    /// these runs, because they all have the same cluster and faults.
     #[must_use]
     pub fn summary_lines(&self, plan: &Plan) -> Vec<String> {
         let mut lines = vec![self.overview_line(plan)];

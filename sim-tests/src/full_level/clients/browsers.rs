@@ -34,7 +34,8 @@ pub(super) async fn run_browsers(context: ClientContext) {
     context.shared_state.progress.lock().regions_done_with_redis_logout_check += 1;
 }
 
-/// Returns the index of the first of `keys` that exists. Retries until the read succeeds.
+/// Returns the index of the first key in `keys` that exists in this region, or `None` if none exists. Retries
+/// until the `MGET` succeeds.
 async fn find_existing_key(context: &ClientContext, keys: &[String]) -> Option<usize> {
     loop {
         if let Some(mut store) = connect_to_region(context, context.region_index).await
@@ -63,8 +64,8 @@ async fn run_browser(context: ClientContext, number: u16) {
     }
 }
 
-/// Creates a session, and then deletes it while another region saves it. Returns `None` if connecting,
-/// creating, reading or saving fails.
+/// Creates a Redis session, and then deletes it in this region while a client in another region saves it.
+/// Returns `None` if connecting, creating, reading or saving fails.
 async fn race_logout_against_save(context: &ClientContext, key: &str, rng: &mut StdRng) -> Option<()> {
     let regions = context.plan.shape.regions.len();
     let remote_region = (context.region_index + rng.random_range(1..regions)) % regions;

@@ -9,7 +9,7 @@ use sojourn_client::Error;
 
 use crate::record::Rejection;
 
-/// Whether a failed request took effect, as far as its error shows.
+/// What a request's error implies about the request: it was rejected, was applied, or may have been applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FailedRequestOutcome {
     /// The replica with this ID applied the write, but too few replicas confirmed it.
@@ -18,7 +18,7 @@ pub(super) enum FailedRequestOutcome {
     PossiblyApplied,
 }
 
-/// Classifies a failed read. The result is always `Rejected`, because a read changes nothing.
+/// Converts the error of a failed read to `FailedRequestOutcome::Rejected`, with the matching reason.
 pub(super) fn classify_read_error(error: &Error) -> FailedRequestOutcome {
     FailedRequestOutcome::Rejected(match error {
         Error::NotFound => Rejection::NotFound,

@@ -134,8 +134,8 @@ impl ClientContext {
         }
     }
 
-    /// Returns the node with the replica ID `replica`. If no status poll has reported that ID yet, waits a
-    /// limited time and then returns `None`.
+    /// Returns the node that has the replica ID `replica`. The simulator learns replica IDs by polling the
+    /// nodes, so this retries for a limited time before it returns `None`.
     async fn resolve_replica_to_node(&self, replica: u32) -> Option<NodeId> {
         for _ in 0..REPLICA_RESOLVE_ATTEMPTS_MAX {
             if let Some(node) = self.shared_state.progress.lock().nodes_by_replica_id.get(&replica) {
@@ -279,8 +279,8 @@ impl SimClient {
         }
     }
 
-    /// Converts a request's outcome to a `RequestResult` for the run's history. Also stores the session ID
-    /// and causal token from the response, for later requests.
+    /// Converts a response or an error to the `RequestResult` that the invariant checks use. Also saves the
+    /// returned session ID and causal token for later requests.
     async fn process_request_outcome(
         &self,
         operation_index: usize,
@@ -329,8 +329,7 @@ impl SimClient {
         }
     }
 
-    /// Records that a rotation has replaced the session ID `id`. Called after a node has rejected the ID for
-    /// that reason.
+    /// Marks `id` as an outdated ID of `session`, after a node has reported that a rotation replaced it.
     fn mark_id_replaced(&self, session: SessionId, id: IdVersion) {
         if let Some(known) = self.context.shared_state.progress.lock().known_sessions.get_mut(&session) {
             known.id_versions.record_rejected(id);
@@ -402,8 +401,8 @@ impl SimClient {
     }
 }
 
-/// Sets the limit on sessions per principal, if `sessions_max` is given. Retries until every node has the
-/// limit.
+/// Sets the limit on sessions per principal, if `sessions_max` is given. Retries until every node has applied
+/// the limit.
 async fn set_session_limit_policy(client: &Client, sessions_max: Option<u64>) {
     let Some(sessions_max) = sessions_max else { return };
     let policy = || Policy { sessions_max: Some(sessions_max), ..Policy::default() };

@@ -18,7 +18,8 @@ pub(super) struct RequestSuccess {
     pub(super) new_session_id: Option<Secret>,
 }
 
-/// A planned operation, with everything needed to send it.
+/// One operation of the simulated workload, with the client, session ID and causal token that are needed to
+/// send it.
 pub(super) struct PlannedRequest<'a> {
     pub(super) client: &'a Client,
     pub(super) cluster_shape: &'a ClusterShape,
@@ -26,7 +27,8 @@ pub(super) struct PlannedRequest<'a> {
     pub(super) operation_index: usize,
     /// The session ID to present, or `None` if the action needs none.
     pub(super) session_id: Option<&'a Secret>,
-    /// Identifies the session ID that the request sends: the original ID, or the ID from a specific rotation.
+    /// Which of the session's IDs the request sends: the original ID, or the ID that a later rotation
+    /// assigned.
     pub(super) id_version: IdVersion,
     pub(super) causal_token: Option<CausalToken>,
 }
@@ -164,8 +166,8 @@ impl PlannedRequest<'_> {
         Ok(self.logout_success(replica))
     }
 
-    /// Builds the result of a successful global logout or namespace logout. The result keeps the request's
-    /// causal token, because these writes return no token for the session's partition.
+    /// Builds the result of a successful logout of all sessions of a principal or a namespace. These logouts
+    /// return no causal token for a single session, so the result reuses the request's token.
     fn logout_success(&self, replica_id: u32) -> RequestSuccess {
         RequestSuccess {
             replica_id,
@@ -190,8 +192,8 @@ impl PlannedRequest<'_> {
         })
     }
 
-    /// Builds a retry of this update with the same idempotency key. Returns `None` unless the action changes
-    /// an attribute, a counter or a set.
+    /// Builds a gRPC request that repeats this update with the same idempotency key. Returns `None` if the
+    /// operation is not an update of an attribute, a counter or a set.
     pub(super) fn build_retry_request(&self) -> Option<pb::UpdateRequest> {
         let options = pb::WriteOptions {
             idempotency_key: idempotency_key_for(self.operation_index).into(),
@@ -240,7 +242,7 @@ fn with_write_options<C: WriteBuilder>(call: C, request: &PlannedRequest<'_>) ->
     }
 }
 
-/// The options that all write builders of the client library support.
+/// Sets the options that all of the client library's write request builders have in common.
 trait WriteBuilder: Sized {
     fn with_consistency_durability_and_timeout(
         self,
@@ -269,8 +271,9 @@ writes!(CreateCall, UpdateCall, TouchCall, RotateCall, RevokeCall, EndAllSession
 
 /// Returns a forged causal token, which refers to writes that never happened.
 ///
-/// The token attributes the writes to a future restart (incarnation) of replica 1. A past incarnation would
-/// be unreliable, because nodes eventually stop tracking old incarnations individually.
+/// The token claims that replica 1 made the writes after a restart that is still in the future. Naming an
+/// earlier process of the replica would be unreliable, because nodes eventually stop tracking old processes
+/// individually.
 pub(super) fn forged_causal_token(partition: u16) -> CausalToken {
     let mut bytes = vec![1];
     // After the version byte come five varints: the partition, the number of origins, the replica ID, the

@@ -47,7 +47,8 @@ async fn open_change_feed(client: &Client, cursor: WatchCursor) -> Watch {
     }
 }
 
-/// Maps change feed events to the plan's sessions and operations, and records them.
+/// Receives change feed events, identifies the simulated session or operation that each refers to, and
+/// records them for the invariant checks.
 struct FeedConsumer {
     context: ClientContext,
     /// The sessions whose creation event has arrived, by session key.
@@ -80,8 +81,8 @@ impl FeedConsumer {
         }
     }
 
-    /// Returns the revocation event for `key`. If the session is not known yet, remembers the revocation and
-    /// returns `None`.
+    /// Returns a `FeedEvent::Revoked` for the session with the key `key`. If that session's creation event
+    /// has not arrived yet, remembers the key for later and returns `None`.
     fn resolve_or_defer_revocation(&mut self, key: [u8; 16]) -> Option<FeedEvent> {
         let session = self.sessions_by_key.get(&key);
         if session.is_none() {
@@ -90,8 +91,8 @@ impl FeedConsumer {
         session.map(|session| FeedEvent::Revoked { session: *session })
     }
 
-    /// Records which of the plan's sessions has the session key `key`. The session is identified by its
-    /// `INITIAL_ATTRIBUTE` in `changed`, whose value names the operation that created the session.
+    /// Remembers which simulated session the key `key` belongs to. `changed` is the content of the session's
+    /// creation event. Its `INITIAL_ATTRIBUTE` stores the index of the operation that created the session.
     fn register_session(&mut self, key: [u8; 16], changed: &Changed) {
         let initial_attribute = changed.attributes.iter().find(|change| change.name == INITIAL_ATTRIBUTE);
         let number = initial_attribute

@@ -16,7 +16,8 @@ pub(super) enum FaultProgress {
 
 /// An injected fault. The simulator calls `advance` in every simulation step until the fault finishes.
 pub(super) trait ActiveFault {
-    /// Returns whether the fault has had an effect so far.
+    /// Returns whether the fault has actually affected the cluster so far, for example by delaying a disk
+    /// operation.
     fn has_had_effect(&self, world: &World) -> bool;
 
     /// Does the fault's work for one simulation step. `ending` is true once the fault's planned duration has
@@ -27,7 +28,8 @@ pub(super) trait ActiveFault {
     fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError>;
 }
 
-/// A fault that needs no work while it is active, and is reverted in one step.
+/// A fault that is defined by two closures: one checks whether the fault has had an effect, and the other
+/// reverts the fault when it ends.
 pub(super) struct CallbackFault<F, E> {
     pub(super) effect_check: F,
     pub(super) on_end: E,

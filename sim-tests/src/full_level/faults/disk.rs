@@ -77,8 +77,8 @@ fn inject_bit_flip(world: &mut World, fault_index: usize, node: NodeId) -> Maybe
     power_loss
 }
 
-/// Copies a node's disk now, and restarts the node from that copy when the fault ends. If `preserved_tree` is
-/// set, that part of the store is not rolled back.
+/// Takes a snapshot of a node's disk, and restarts the node from that outdated snapshot when the fault ends.
+/// `preserved_tree` names a keyspace of the store that keeps its current data instead.
 fn inject_disk_rollback(
     world: &mut World,
     fault_index: usize,

@@ -62,8 +62,8 @@ enum DrainStep {
 }
 
 impl DrainFault {
-    /// Returns whether the node has reported, after `since_us`, that it serves nothing and that other
-    /// replicas have all of its data.
+    /// Returns whether the draining node's latest status shows that it serves no partitions, and that other
+    /// replicas have all of its data. A status counts only if it was received after `since_us`.
     fn has_reported_handover(&self, world: &World, since_us: u64) -> bool {
         let state = world.shared_state.progress.lock();
         state.status_reports_by_node.get(&self.node.id).is_some_and(|report| {

@@ -81,7 +81,8 @@ fn expect_node_rejection(world: &mut World, node: NodeId) -> MaybeActiveFault {
     Some(Box::new(fencing_fault))
 }
 
-/// What happens, at the end of a fencing fault, to the node that the cluster rejected.
+/// Whether a node that the cluster rejected stays out permanently, or rejoins as a new member when the fault
+/// ends.
 enum RejectedNodeOutcome {
     StayRemoved,
     /// An operator removes the node's old replica ID from the cluster, and the node then joins with a new
@@ -96,11 +97,11 @@ enum RejectedNodeOutcome {
 /// if the cluster lets the node serve requests.
 struct FencingFault {
     node: Arc<SimNode>,
-    /// The node's removal from the cluster, while that is still in progress. Afterward, the node restarts and
-    /// tries to return.
+    /// The node's removal from the cluster, or `None` if no removal is in progress. Once removed, the node is
+    /// restarted to check that the cluster rejects it.
     pending_removal: Option<NodeRemoval>,
-    /// The time from which `NODE_REJECTION_TIMEOUT_US` counts: when the node started, or when a network fault
-    /// last affected it.
+    /// When the wait for the cluster to reject the node began, in microseconds. The wait begins when the node
+    /// starts, and restarts while a network fault affects the node.
     rejection_timeout_start_us: Option<u64>,
     was_rejected: bool,
     was_wrongly_admitted: bool,
@@ -136,8 +137,8 @@ impl FencingFault {
         }
     }
 
-    /// Performs the next step of rejoining: removes the node's old replica, and then restarts the node as a
-    /// new member. Returns `true` once the node is ready.
+    /// Performs the next step of readmitting a wiped node: first removes its old replica ID from the cluster,
+    /// and then restarts it as a new member. Returns `true` once the node is ready.
     fn advance_rejoin(&mut self, world: &mut World) -> bool {
         let RejectedNodeOutcome::RejoinAsNewReplica { removal_change, removal_sequence_number } =
             &mut self.outcome_after_rejection

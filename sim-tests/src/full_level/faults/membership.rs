@@ -13,7 +13,7 @@ use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, NodeState, RunEvent};
 use crate::run_error::RunError;
 
-/// How long a node may hand over its partitions before it is removed from the cluster.
+/// How long a draining node has to move its partitions to other nodes before it is removed from the cluster.
 const DRAIN_DURATION_US: u64 = 4_000_000;
 /// How long a removed node may take to exit.
 const REMOVED_NODE_EXIT_TIMEOUT_US: u64 = 10_000_000;
@@ -73,8 +73,8 @@ pub(super) struct NodeRemoval {
 enum RemovalStep {
     /// Waiting for the membership change that starts the drain. The value is the change's sequence number.
     AwaitingDrainCommit(u64),
-    /// Giving the node time to hand over its partitions. The value is the end of that period, in
-    /// microseconds.
+    /// Waiting for the node to move its partitions to other nodes. The value is the time at which the wait
+    /// ends, in microseconds.
     HandingOver(u64),
     /// Waiting for the membership change that removes the node. The value is the change's sequence number.
     AwaitingRemovalCommit(u64),
@@ -118,8 +118,9 @@ impl NodeRemoval {
     }
 }
 
-/// Reserves a running node for a fault that will remove it, and returns the node and its replica ID. Returns
-/// `None` unless the region has another ready node that no fault has reserved.
+/// Reserves a running node for a fault that will remove it from the cluster, and returns the node and its
+/// replica ID. Returns `None` unless the region has another node that is ready and is not reserved by a
+/// fault.
 pub(super) fn reserve_removable_node(world: &mut World, node: NodeId) -> Option<(Arc<SimNode>, ReplicaId)> {
     let region = world.node(node)?.region_index;
     let others = world.nodes_in_region(region).into_iter().filter(|other| {
@@ -177,7 +178,8 @@ fn inject_node_replacement(world: &mut World, node: NodeId) -> MaybeActiveFault 
 
 struct ReplaceNodeFault {
     node: Arc<SimNode>,
-    /// The sequence number of the membership change that removes the node's old replica.
+    /// The sequence number of the queued membership change that removes the wiped node's old replica ID from
+    /// the cluster.
     removal_sequence_number: u64,
     is_replacement_started: bool,
 }
@@ -238,7 +240,8 @@ fn inject_region_loss(world: &mut World, region_index: usize) -> MaybeActiveFaul
     }))
 }
 
-/// A destroyed region. When the fault ends, its nodes are removed and replaced with empty ones.
+/// A fault that destroys all nodes of a region. When the fault ends, the nodes are removed from the cluster
+/// and replaced with empty nodes.
 struct RegionLostFault {
     lost_nodes: Vec<Arc<SimNode>>,
     lost_replicas: Vec<ReplicaId>,

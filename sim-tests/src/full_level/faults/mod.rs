@@ -43,8 +43,8 @@ impl FaultScheduler {
         Self { pending_faults: planned.into(), running_faults: Vec::new() }
     }
 
-    /// Starts the faults that are due, records their effects, and advances or ends the active ones. The
-    /// plan's times count from `chaos_start_us`.
+    /// Starts the faults whose start time has come, advances or ends the active faults, and records which of
+    /// them have had an effect. Start times are relative to `chaos_start_us`.
     pub(super) fn advance_faults(&mut self, world: &mut World, chaos_start_us: u64) -> Result<(), RunError> {
         let now_us = world.now_us();
         while let Some((_, next)) =
@@ -103,7 +103,8 @@ impl FaultScheduler {
         Ok(())
     }
 
-    /// Makes all active faults begin to end, and cancels the faults that have not started.
+    /// Moves the end time of all active faults to now, and cancels the faults that have not started. The
+    /// active faults clean up in later simulation steps.
     pub(super) fn end_all_faults(&mut self, world: &World) {
         self.pending_faults.clear();
         self.running_faults.iter_mut().for_each(|running| running.ends_at_us = world.now_us());

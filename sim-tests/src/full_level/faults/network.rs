@@ -94,8 +94,9 @@ fn inject_link_effect(
     fault_layer_placeholder()
 }
 
-/// Returns a placeholder for a fault that the `NetworkFaultLayer` implements. That layer reports when the
-/// fault affects a message, and the `FaultScheduler` clears the fault when it ends.
+/// Returns an `ActiveFault` that does nothing, for network faults that `NetworkFaultLayer` implements
+/// entirely. That layer reports when the fault affects a message, and `FaultScheduler` clears the fault when
+/// it ends.
 fn fault_layer_placeholder() -> MaybeActiveFault {
     Some(Box::new(CallbackFault { effect_check: |_: &World| false, on_end: |_: &mut World| {} }))
 }
@@ -111,8 +112,8 @@ fn host_ids(hosts_with_regions: &[(HostId, usize)]) -> Vec<HostId> {
     hosts_with_regions.iter().map(|(host, _)| *host).collect()
 }
 
-/// Returns the hosts on the two sides of a network partition: those of the nodes in `left`, and those of all
-/// other nodes. The nodes in `excluded` are on neither side.
+/// Splits the nodes into the two sides of a network partition, and returns the host IDs of each side. The
+/// first side is `left`, and the second is all other nodes. The nodes in `excluded` are on neither side.
 fn split_hosts_into_sides(world: &World, left: &[NodeId], excluded: &[NodeId]) -> (Vec<HostId>, Vec<HostId>) {
     let nodes = world.nodes();
     let (left, right): (Vec<_>, Vec<_>) =

@@ -92,8 +92,8 @@ fn inject_clock_step(world: &World, node: NodeId, by_ms: i64) -> MaybeActiveFaul
     }))
 }
 
-/// Cuts the power of `nodes`, which the caller must have reserved for this fault. The nodes restart when the
-/// fault ends.
+/// Cuts the power of `nodes`, and restarts them when the fault ends. The caller must have reserved the nodes
+/// with `reserve_node_for_fault`.
 pub(super) fn inject_power_loss(
     world: &mut World,
     nodes: Vec<Arc<SimNode>>,

@@ -1,14 +1,14 @@
-//! Derives what a Redis request wrote and what its reply reveals, for each slot of its key.
+//! Derives what a Redis request wrote and what its reply reveals, for each element of its key.
 //!
-//! A slot is a part of a key on which writes can conflict: a string value, a hash field, a set member, or one
-//! of two keys that are written together.
+//! An element (or slot) is a part of a key on which writes can conflict: a string value, a hash field, a set
+//! member, or one of two keys that are written together.
 
 use super::RedisOperation;
 use crate::plan::redis::{KeyKind, SLOTS_PER_HASH_OR_SET, WorkloadCommand};
 use crate::record::RedisReply;
 
-/// The value of a string, hash field or set member (a slot), represented by the ID of the request that wrote
-/// it. `None` means that there is no value.
+/// The value of a Redis string, hash field or set member, or `None` if it is absent. Each test request writes
+/// its own request ID as the value.
 pub(crate) type SlotValue = Option<usize>;
 
 /// What a Redis reply reveals about the value of one string, hash field or set member.
@@ -38,8 +38,8 @@ fn slot_numbers(kind: KeyKind) -> std::ops::Range<u8> {
     }
 }
 
-/// Returns the values that a Redis operation wrote, each with the number of its slot (string, hash field or
-/// set member). For a failed operation, returns what it may have written.
+/// Returns the elements of a key (its string value, hash fields or set members) that `operation` wrote, as
+/// `(element index, new value)` pairs. For a failed operation, returns what it may have written.
 pub(super) fn written_slots(operation: &RedisOperation) -> Vec<(u8, SlotValue)> {
     let own_value = Some(operation.request.id);
     let write_all_slots =
@@ -60,8 +60,10 @@ pub(super) fn written_slots(operation: &RedisOperation) -> Vec<(u8, SlotValue)> 
     }
 }
 
-/// Returns what an acknowledged operation's reply reveals about each slot (string, hash field or set member)
-/// before the operation's own write. Returns `None` if Redis never gives such a reply to the command.
+/// Returns the values that the reply to `operation` shows the key had before the operation, as `(element
+/// index, value)` pairs. An element is a string value, a hash field or a set member.
+///
+/// Returns `None` if the reply is not a valid Redis reply to the command.
 pub(super) fn observed_slots(
     operation: &RedisOperation,
     others: &[&RedisOperation],

@@ -12,7 +12,8 @@ use crate::record::{DiskLoss, NodeState, RunEvent};
 
 /// How long links may take to reconnect after a network fault ends.
 const RECONNECT_DELAY_US_MAX: u64 = 10_000_000;
-/// How long after its clock is corrected a node may take to trust the clock again.
+/// The maximum time that a node takes, after its wrong clock is corrected, to consider the clock healthy
+/// again.
 const CLOCK_RECOVERY_US_MAX: u64 = 2_000_000;
 /// How long a ready node may still lack the writes that it missed while it was down or paused.
 const CATCH_UP_DURATION_US_MAX: u64 = 3_000_000;
@@ -67,8 +68,8 @@ struct RegionHealth {
     periods_without_guarantees: Vec<TimeSpan>,
 }
 
-/// For every region, the periods in which faults degraded it, and those in which it did not have to behave
-/// like a single Redis server.
+/// Records when faults degraded each region. The Redis checks use it to tell when a region was required to
+/// behave like a single Redis server.
 pub(crate) struct ClusterHealthHistory {
     regions: Vec<RegionHealth>,
     fault_spans: Vec<(FaultClass, TimeSpan)>,
@@ -185,7 +186,7 @@ impl ClusterHealthHistory {
 }
 
 impl RegionHealth {
-    /// Records how the fault `planned` degrades this region during `span`, if it does. `index` is this
+    /// Records the effect, if any, that the fault `planned` has on this region during `span`. `index` is this
     /// region's index in the plan.
     fn record_fault_impairment(&mut self, index: usize, planned: &PlannedFault, span: TimeSpan, plan: &Plan) {
         let is_this_region = |region: &u16| usize::from(*region) == index;
@@ -262,8 +263,9 @@ impl RegionHealth {
         }
     }
 
-    /// Returns whether the network partition that separates `left` from all other nodes has nodes of this
-    /// region on both sides. Nodes that joined during the run are never in `left`.
+    /// Returns whether a network partition splits this region, so that the region has nodes on both sides.
+    /// `left` lists the nodes on one side, and never contains nodes that joined during the run. The `bridge`
+    /// node is on neither side.
     fn is_split_by_network_partition(&self, left: &[NodeId], bridge: Option<NodeId>) -> bool {
         let is_right = |node: &NodeId| !left.contains(node) && Some(*node) != bridge;
         self.initial_nodes.iter().any(|node| left.contains(node))

@@ -38,7 +38,8 @@ pub(crate) struct RedisOperation {
     /// The time at which the client got a reply or stopped waiting, in microseconds.
     pub(crate) returned_at_us: u64,
     pub(crate) reply: RedisReply,
-    /// Whether the request is one of the final reads, which are sent after all replicas have converged.
+    /// Whether the request is a read that checks the key's final value at the end of the run, after all
+    /// replicas have converged.
     pub(crate) is_final_read: bool,
 }
 
@@ -88,8 +89,8 @@ pub(crate) struct RedisHistory {
     operations_by_request_id: BTreeMap<usize, RedisOperation>,
     /// The fault, node state and disk loss events, each with its time in microseconds.
     cluster_events: Vec<(u64, RunEvent)>,
-    /// For each node, the first time after cluster startup at which it reported that no rebalancing was in
-    /// progress.
+    /// For each node, the time at which it first reported that the cluster's initial rebalancing was over, in
+    /// microseconds.
     initial_rebalancing_end_us: BTreeMap<NodeId, u64>,
     event_count: u64,
     has_chaos_phase_started: bool,

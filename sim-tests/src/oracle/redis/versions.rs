@@ -13,17 +13,18 @@ use crate::record::RedisReply;
 /// How long a node may keep processing a pipeline after its client has stopped waiting.
 const ABANDONED_REQUEST_DURATION_US_MAX: u64 = 30_000_000;
 
-/// A Redis operation's write to one slot, which is a string, a hash field or a set member.
+/// A write to one element of a Redis key: its string value, a hash field or a set member.
 struct SlotWrite<'a> {
     operation: &'a RedisOperation,
     slot: u8,
     value: SlotValue,
-    /// Whether the write certainly took effect: it was acknowledged, was not a no-op, and cannot have been
-    /// discarded as a stale save after a logout.
+    /// Whether the write is known to have taken effect. This requires that it was acknowledged and was not a
+    /// no-op. It is false if the node may have discarded the write because the session had been logged out.
     is_certainly_applied: bool,
 }
 
-/// What one Redis reply reveals about one slot, which is a string, a hash field or a set member.
+/// The value that a Redis reply showed for one element of a key: its string value, a hash field or a set
+/// member.
 pub(crate) struct SlotObservation<'a> {
     pub(crate) operation: &'a RedisOperation,
     pub(crate) slot: u8,
@@ -36,7 +37,7 @@ pub(crate) struct KeyHistory<'a> {
     /// The operations on the key, in the order in which they were sent.
     pub(crate) operations: Vec<&'a RedisOperation>,
     pub(crate) observations: Vec<SlotObservation<'a>>,
-    /// Operations with a reply that Redis never gives to their command.
+    /// The operations whose reply is not a valid Redis reply to their command.
     pub(crate) operations_with_malformed_reply: Vec<&'a RedisOperation>,
     pub(crate) cluster_health: &'a ClusterHealthHistory,
     writes: Vec<SlotWrite<'a>>,
@@ -92,16 +93,16 @@ impl<'a> KeyHistory<'a> {
         self.operations.iter().copied().filter(|operation| operation.is_delete())
     }
 
-    /// Returns the operation on this key that came immediately before `operation` on the same connection, if
-    /// it was a read.
+    /// Returns the read that directly preceded `operation` on the same key and connection. Returns `None` if
+    /// there was no earlier operation, or if it was a write.
     pub(crate) fn preceding_read(&self, operation: &RedisOperation) -> Option<&'a RedisOperation> {
         self.earlier_operations_on_connection(operation).last().filter(|previous| previous.is_read())
     }
 
-    /// Returns the writes that may have produced the observed value. A `None` entry means that the reply can
-    /// be explained by the key never having been written.
+    /// Returns the writes that could have stored the value that a Redis reply showed. The list contains
+    /// `None` if the reply is also consistent with the key never having been written.
     ///
-    /// An empty result means that the reply violates the guarantees.
+    /// An empty list means that no write explains the reply, which is a consistency violation.
     pub(crate) fn possible_source_writes(
         &self,
         observation: &SlotObservation<'_>,
@@ -134,8 +135,8 @@ impl<'a> KeyHistory<'a> {
         sources
     }
 
-    /// Returns whether `operation` certainly overwrote the string, hash field or set member with the number
-    /// `slot`.
+    /// Returns whether `operation` is known to have overwritten the given element of the key. An element is a
+    /// string value, a hash field or a set member.
     pub(crate) fn certainly_overwrites_slot(&self, operation: &RedisOperation, slot: u8) -> bool {
         let is_from_operation = |write: &SlotWrite<'_>| write.operation.request.id == operation.request.id;
         self.writes
@@ -150,8 +151,9 @@ impl<'a> KeyHistory<'a> {
                 || reader.is_final_read && self.is_write_durable(write, reader))
     }
 
-    /// Returns whether the key was read at the end of the run, and cannot have changed during those reads. A
-    /// TTL or a timed-out write could have changed it.
+    /// Returns whether the key's value must stay constant while the end-of-run checks read it. Returns
+    /// `false` if the key has a TTL, a timed-out write may still be applied, or those checks never read the
+    /// key.
     pub(crate) fn is_stable_during_final_reads(&self) -> bool {
         let Some(first) = self.operations.iter().find(|operation| operation.is_final_read) else {
             return false;
@@ -170,8 +172,9 @@ impl<'a> KeyHistory<'a> {
         self.oracle.plan().shape.clock_offset_ms_max * 1_000 + 20_000
     }
 
-    /// Returns whether some replica must have kept `write` until `reader` ran. That is the case if the region
-    /// always had a complete replica, or if no node that may store the write can have lost it.
+    /// Returns whether `write` must still exist on some replica when the operation `reader` runs. It must if
+    /// the region always had a complete replica, or if no node that may store the write had a fault that
+    /// could erase it.
     fn is_write_durable(&self, write: &RedisOperation, reader: &RedisOperation) -> bool {
         let region = write.request.region_index;
         let nodes = self.oracle.cluster_history();
@@ -194,7 +197,8 @@ impl<'a> KeyHistory<'a> {
         ) || holders.all(|holder| nodes.nodes_possibly_in_region(holder).all(retains))
     }
 
-    /// Returns whether `newer` has certainly replaced `older` from the point of view of `reader`.
+    /// Returns whether the write `newer` is known to have overwritten the write `older`, so that the
+    /// operation `reader` must not return the older value.
     fn certainly_supersedes(
         &self,
         newer: &SlotWrite<'_>,
@@ -216,8 +220,9 @@ impl<'a> KeyHistory<'a> {
         self.cluster_health.must_act_as_single_server(older.operation, newer.operation) || wins_by_timestamp()
     }
 
-    /// Returns `(may_be_live, may_be_expired)` for the value of `write` at the time of `reader`, based on the
-    /// write's TTL.
+    /// Returns `(may_be_live, may_be_expired)`: whether the TTL that `write` set may still be running when
+    /// the operation `reader` runs, and whether it may have elapsed. Both can be true, because the timing is
+    /// not known exactly.
     fn may_be_live_and_may_be_expired(
         &self,
         write: &RedisOperation,
@@ -232,8 +237,8 @@ impl<'a> KeyHistory<'a> {
         (may_be_live, write.sent_at.at_us + ttl_us <= reader.acknowledged_at.at_us + self.clock_skew_us_max())
     }
 
-    /// Returns whether a node may have discarded `write` to keep it from restoring a session that was logged
-    /// out.
+    /// Returns whether a node may have discarded `write` as a stale write, which would re-create a session
+    /// that a logout had deleted.
     fn may_be_discarded_as_stale(&self, write: &RedisOperation) -> bool {
         let may_follow_delete = !write.is_delete() && self.deletes().any(|delete| !write.precedes(delete));
         match self.key.kind {

@@ -6,11 +6,11 @@ use std::ops::RangeInclusive;
 use super::NetworkPartitionMode;
 use crate::plan::NodeId;
 
-/// Supplies the parameters of one fault, in the order in which the `faults!` table lists them.
+/// Supplies the parameters of one fault, either at random or from a TOML file that describes an outage (a
+/// drill). The methods are called in the order in which the `faults!` table lists the parameters.
 ///
-/// A random plan generates the parameters. A drill, which is an outage described in a TOML file, reads them
-/// from that file. In the methods, `field` is the parameter's name in the file. `random_range` bounds
-/// generated values, but not values from a file.
+/// In the methods, `field` is the parameter's name in the file. `random_range` limits random values, but not
+/// values from a file.
 pub(crate) trait FaultParameterSource {
     /// The error that is returned for a missing or invalid parameter.
     type Error;

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::{FaultParameterSource, NetworkPartitionMode};
 use crate::plan::NodeId;
 
-/// Generates [`Fault`] and [`FaultClass`] from the table below.
+/// Generates the [`Fault`] and [`FaultClass`] enums from a table with one row per kind of fault.
 ///
-/// Each row has the form `Class "name in plans and drills" "display name" { parameters };`. Each parameter is
-/// followed by the [`FaultParameterSource`] method that supplies it.
+/// Each row has the form `Variant "serialized name" "display name" { parameters };`. Each parameter is
+/// followed by the [`FaultParameterSource`] method that supplies its value.
 macro_rules! faults {
     ($(
         $(#[$meaning:meta])*
@@ -90,7 +90,7 @@ faults! {
     };
     /// A network partition splits the nodes into two sides that cannot reach each other.
     Partition "partition" "partition" {
-        /// The nodes on one side. All other nodes are on the other side.
+        /// The nodes on one side of the network partition. All other nodes are on the other side.
         left: Vec<NodeId> = partition_side("left", None),
         /// Whether messages across the partition are dropped or queued.
         cut: NetworkPartitionMode = partition_mode(),
@@ -106,7 +106,8 @@ faults! {
     Bridge "bridge" "bridge partition" {
         /// The bridge node, which can reach both sides.
         node: NodeId = node("node"),
-        /// The nodes on one side, excluding the bridge node.
+        /// The nodes on one side of the network partition, excluding the bridge node, which can reach both
+        /// sides.
         left: Vec<NodeId> = partition_side("left", Some(node)),
     };
     /// Messages from one node to another are queued until the fault ends.
@@ -249,7 +250,7 @@ faults! {
     };
     /// A removed node restarts with its old disk and name.
     RemovedNodeReturns "removed_node_returns" "removed node returns" {
-        /// The node that returns. It is removed first if it is still a member.
+        /// The removed node that restarts. If it is still a cluster member, the fault removes it first.
         node: NodeId = node("node"),
     };
     /// A node loses its disk, and restarts with an empty disk under its old name.
@@ -291,7 +292,8 @@ faults! {
         /// The nodes that change their addresses.
         nodes: Vec<NodeId> = nodes("nodes"),
     };
-    /// All nodes of an availability zone lose power. A plan with this fault has three zones in each region.
+    /// All nodes of an availability zone lose power. If a plan contains this fault, each region is divided
+    /// into three zones.
     ZoneLoss "zone_loss" "zone loss" {
         /// Identifies the availability zone that loses power, by naming any one of its nodes.
         node: NodeId = node("node"),

@@ -59,8 +59,10 @@ pub(super) fn generate_faults(
     faults
 }
 
-/// Returns a network partition to accompany a `BootClockBack` fault, so that no peer can reveal the node's
-/// wrong clock. Returns `None` for other faults, and for faults shorter than `BOOT_ISOLATION_MS_MIN`.
+/// Generates a network partition that isolates a node while it restarts with its clock set back (a
+/// `BootClockBack` fault). The node then cannot detect the error by comparing clocks with its peers.
+///
+/// Returns `None` for other faults, and for faults shorter than `ISOLATION_AFTER_BOOT_MS_MIN`.
 fn isolation_for_clock_fault(
     rng: &mut PlanRng,
     fault: &Fault,
@@ -118,7 +120,8 @@ fn pick_class_weights(rng: &mut PlanRng, level: Level) -> Vec<(FaultClass, u64)>
     classes
 }
 
-/// Picks a fault's start time and duration in milliseconds, so that the fault ends before `chaos_ms`.
+/// Picks a fault's start time and duration in milliseconds, so that the fault ends within the fault injection
+/// phase, which lasts `chaos_ms`.
 fn pick_start_and_duration_ms(rng: &mut PlanRng, class: FaultClass, chaos_ms: u64) -> (u64, u64) {
     let lasts_ms = match class {
         FaultClass::LongOutage => rng.sample_uniform(chaos_ms / 3, chaos_ms * 2 / 3),
@@ -137,7 +140,7 @@ fn pick_start_and_duration_ms(rng: &mut PlanRng, class: FaultClass, chaos_ms: u6
     (rng.sample_uniform(chaos_ms / 50, chaos_ms - lasts_ms - 1), lasts_ms)
 }
 
-/// The number of destructive or expensive faults that a plan may still add.
+/// Limits on how many more destructive or expensive faults may be added to a plan, by kind of fault.
 struct FaultBudget {
     /// The number of disks that faults may still destroy, per region.
     remaining_disk_losses_by_region: Vec<u16>,
@@ -168,7 +171,8 @@ impl FaultBudget {
         }
     }
 
-    /// Charges a fault to the budget, and returns whether the budget allowed it.
+    /// Deducts `fault` from the remaining allowance for its kind. Returns `false` if the allowance is used
+    /// up.
     fn try_charge_fault(&mut self, fault: &Fault, shape: &ClusterShape) -> bool {
         let node = match fault {
             Fault::RegionLost { .. } => return try_decrement(&mut self.remaining_permanent_losses),

@@ -142,8 +142,8 @@ impl OperationGenerator<'_> {
         race
     }
 
-    /// Generates a burst of requests on one session, so that clients read from one replica what others have
-    /// just written to another.
+    /// Generates many requests on one session within a short time, so that reads on one replica closely
+    /// follow writes on another.
     fn generate_burst(
         &self,
         rng: &mut PlanRng,

@@ -14,7 +14,8 @@ const REDIS_SCENARIO_PREFIX: &str = "redis-";
 /// The interval at which the workload switches to new keys. Fresh keys keep the checks effective, because a
 /// key that a fault has affected may be exempt from some checks for the rest of the run.
 const KEY_LIFETIME_MS: u64 = 12_000;
-/// The time window within which the competing writers of one key start, in milliseconds.
+/// The maximum random delay before each of the clients that concurrently write one key starts, in
+/// milliseconds.
 const BURST_START_WINDOW_MS: u64 = 15;
 
 const KEY_KIND_WEIGHTS: &[(KeyKind, u64)] = &[
@@ -63,8 +64,8 @@ impl<'a> RedisTaskGenerator<'a> {
         Self { plan, rng, tasks: Vec::new() }
     }
 
-    /// Generates the tasks that run throughout the workload, regardless of faults: competing writes to one
-    /// key, and logouts that race with saves.
+    /// Generates the Redis client tasks that are spread over the whole workload, independently of faults.
+    /// They are concurrent writes to one key, and session deletes (logouts) that race with session saves.
     fn generate_background_tasks(mut self) -> Vec<ScheduledRedisTask> {
         let mut at_ms = 0;
         while at_ms < self.plan.chaos_ms {
@@ -88,7 +89,8 @@ impl<'a> RedisTaskGenerator<'a> {
         self.tasks
     }
 
-    /// Generates tasks that use one key just before a fault, during the failover, and as the fault ends.
+    /// Generates Redis client tasks that all use one key, timed around a fault: just before it starts,
+    /// shortly after it starts, and when it ends.
     fn generate_tasks_around_fault(mut self, planned: &PlannedFault) -> Vec<ScheduledRedisTask> {
         let start_ms = planned.at_ms;
         let end_ms = start_ms + planned.lasts_ms;
@@ -127,8 +129,9 @@ impl<'a> RedisTaskGenerator<'a> {
         self.rng.sample_uniform(0, self.plan.shape.regions.len() as u64 - 1) as usize
     }
 
-    /// Returns the region that a fault targets, or a random region if the fault names no single region or
-    /// node.
+    /// Picks the region in which Redis clients run during `fault`. This is the region of the fault's target
+    /// node, or the region that the fault isolates, overloads or adds a node to. For all other faults, it is
+    /// a random region.
     fn region_for_fault(&mut self, fault: &Fault) -> usize {
         if let Fault::RegionCut { region, .. } | Fault::AddNode { region } | Fault::Overload { region } =
             fault
@@ -199,8 +202,9 @@ impl<'a> RedisTaskGenerator<'a> {
         }
     }
 
-    /// Schedules a login, a slow web request in any region, a logout that races with that request's save, and
-    /// a later request.
+    /// Schedules a race between a logout and a session save. One client creates a session, and a slow web
+    /// request in any region reads it and later saves it. The session is deleted at about the time of that
+    /// save, and a final request reads it.
     fn schedule_logout_race(&mut self, at_ms: u64, region: usize) {
         let kind = self.rng.pick_or(&[KeyKind::ExpressSession, KeyKind::PhpSession], KeyKind::PhpSession);
         let key = WorkloadKey { kind, sole_writer_region: None, number: at_ms };

@@ -28,7 +28,7 @@ pub(super) struct RequestMix {
     causal_token_weights: Vec<(TokenChoice, u64)>,
     retry_percent: u64,
     previous_id_percent: u64,
-    /// The number of distinct names from which actions choose their attribute, set member or principal.
+    /// How many different names the generated requests choose from for an attribute, a set member or a user.
     distinct_name_count: u64,
 }
 

@@ -6,8 +6,8 @@
 
 use super::super::{ClusterShape, Fault, NodeId, PlannedFault};
 
-/// The nodes that already generated faults need for their exclusive use. Each entry is a node, and the start
-/// and end of its reservation in milliseconds.
+/// Tracks which nodes are reserved by the faults generated so far, so that two faults do not need the same
+/// node at the same time. Each entry is `(node, start_ms, end_ms)`.
 #[derive(Default)]
 pub(super) struct NodeReservations(Vec<(NodeId, u64, u64)>);
 
@@ -92,12 +92,18 @@ mod tests {
         };
         reservations.reserve_nodes_for(&planned_fault(10, 10, Fault::Pause { node }), &shape);
         assert!(!is_free(&reservations, 15, 1, Fault::DiskFull { node }));
-        assert!(!is_free(&reservations, 5, 10, Fault::ClonedDisk { node }), "it does not run");
+        assert!(
+            !is_free(&reservations, 5, 10, Fault::ClonedDisk { node }),
+            "a paused node must not be available for another fault"
+        );
         assert!(is_free(&reservations, 15, 1, Fault::DiskFull { node: other }));
         assert!(is_free(&reservations, 15, 1, Fault::SlowDisk { node, by_ms: 1 }));
         assert!(is_free(&reservations, 30, 1, Fault::Pause { node }));
         reservations.reserve_nodes_for(&planned_fault(30, 1, Fault::RegionLost { region: 0 }), &shape);
-        assert!(!is_free(&reservations, 50, 1, Fault::Pause { node }), "it is gone for good");
+        assert!(
+            !is_free(&reservations, 50, 1, Fault::Pause { node }),
+            "a permanently removed node must stay unavailable"
+        );
         assert!(is_free(&reservations, 0, 5, Fault::Pause { node }));
     }
 }

@@ -57,7 +57,7 @@ fn generates_every_fault_class_and_action() {
     assert!(all.iter().all(|action| actions.contains(&discriminant(action))));
     let all = [TokenChoice::None, TokenChoice::Own, TokenChoice::Newest, TokenChoice::Forged];
     assert!(all.iter().all(|token| tokens.contains(&discriminant(token))));
-    assert_eq!(graces.len(), 2, "with a grace and without");
+    assert_eq!(graces.len(), 2, "rotations must occur with and without a grace period");
     assert!([IdChoice::Newest, IdChoice::Before].iter().all(|id| id_choices.contains(id)));
 }
 

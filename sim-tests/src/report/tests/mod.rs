@@ -32,7 +32,7 @@ fn shows_verdict_nodes_and_faults() {
     assert!(page.contains(&format!(">{}<title>", NodeId(9))), "the node that a fault added has no lane");
     for (index, planned) in plan.faults.iter().enumerate() {
         let name = format!("<b>#{index} {}</b>", planned.fault.class().name());
-        assert!(page.contains(&name), "{name} is not told");
+        assert!(page.contains(&name), "{name} is missing from the report");
     }
     assert!(page.contains("not injected"));
     assert!(page.contains(", had no effect"));
@@ -58,7 +58,7 @@ fn refers_to_initial_nodes_by_name() {
     let page = render_report(&example_plan(), &outcome);
     for (node, _) in example_plan().shape.nodes_with_regions() {
         for after in ["<", " ", ",", ":", "."] {
-            assert!(!page.contains(&format!("{node}{after}")), "{node} has no name");
+            assert!(!page.contains(&format!("{node}{after}")), "{node} must be referred to by name");
         }
     }
     for expected in [

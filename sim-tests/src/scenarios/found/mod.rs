@@ -10,7 +10,7 @@ use crate::plan::Level;
 /// level that reproduced the failure.
 #[derive(Clone, Copy, Debug)]
 pub struct RegressionTest {
-    /// The stored plan, with its name and a description of the bug.
+    /// The scenario that reproduces the bug: its name, its description and its stored simulation plan.
     pub scenario: Scenario,
     /// The seed of the run that failed.
     pub seed: u64,

@@ -157,7 +157,7 @@ impl PlanBuilder {
         self.step_at_ms(at_ms)
     }
 
-    /// Starts building a fault or request that begins `at_ms` milliseconds after the workload starts.
+    /// Starts building a fault or request that begins `start_ms` milliseconds after the workload starts.
     pub(super) fn step_at_ms(&mut self, start_ms: u64) -> ScenarioStepBuilder<'_> {
         ScenarioStepBuilder { plan_builder: self, start_ms, duration_ms: 0 }
     }
@@ -221,7 +221,8 @@ impl ScenarioStepBuilder<'_> {
         self.add_operation(client, session, action, |operation| operation.consistency = consistency);
     }
 
-    /// Adds a request that waits up to `timeout_ms` for all replicas.
+    /// Adds a request with consistency level `ALL`, which waits up to `timeout_ms` for every replica to
+    /// respond.
     pub(super) fn send_and_await_all_replicas(
         self,
         client: u16,
@@ -240,9 +241,9 @@ impl ScenarioStepBuilder<'_> {
         self.add_operation(client, session, Action::Read, |operation| operation.shows = IdChoice::Before);
     }
 
-    /// Adds a request that uses the ID that the session was created with, even if it has been rotated since.
-    /// The request carries the newest causal token of any client, so the node must first catch up on the
-    /// rotations.
+    /// Adds a request that sends the session's first ID, even if an ID rotation has replaced it. The request
+    /// also carries the newest causal token of any client, so the node applies the earlier rotations before
+    /// it responds.
     pub(super) fn send_with_original_id(self, client: u16, session: SessionId, action: Action) {
         self.add_operation(client, session, action, |operation| {
             (operation.token, operation.shows) = (TokenChoice::Newest, IdChoice::First)

@@ -20,7 +20,8 @@ use crate::workload::{Workload, WorkloadMeasurement, ZipfDistribution};
 const WRITE_BURST_CONCURRENCY: u32 = 640;
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A single-region cluster with sessions, whose last node the recovery benchmarks stop and restart.
+/// The shared setup of the recovery benchmarks: a single-region cluster that is preloaded with sessions. The
+/// benchmarks stop and restart its last node.
 pub(super) struct RecoveryFixture {
     pub(super) cluster: BenchCluster,
     pub(super) client: Client,

@@ -14,8 +14,8 @@ use crate::report::BenchReport;
 use crate::sessions::BENCH_NAMESPACE;
 use crate::tls;
 
-/// The number of sessions that the node writes after each restart. A restarted node writes under a new
-/// identity, so these writes add an entry to their partitions' version vectors.
+/// The number of sessions that the restarted node updates after each restart. Each restart gives the node a
+/// new writer ID, so these updates add a new entry to the version vectors.
 const SESSION_COUNT: usize = 200;
 
 pub(super) async fn run(
@@ -52,14 +52,18 @@ async fn restart_last_node_and_write(region: &RecoveryFixture) -> Result<(), Cli
     write_sessions_on_last_node(region).await.map(drop)
 }
 
-/// Measures the three costs that restarts could increase. Returns the mean causal token size in bytes, an
-/// idle node's gossip traffic in bytes per second, and an idle node's CPU usage in percent.
+/// Measures three costs that could grow with the number of node restarts, and returns them in this order:
+///
+/// - The mean size of the causal token in a write's response, in bytes.
+/// - An idle node's gossip traffic, in bytes per second.
+/// - An idle node's CPU usage, in percent.
 async fn measure_token_size_and_idle_usage(region: &RecoveryFixture) -> Result<[f64; 3], CliError> {
     let idle = IdleResourceUsage::measure(&region.cluster).await?;
     Ok([write_sessions_on_last_node(region).await?, idle.gossip_bytes_per_s, idle.cpu_percent])
 }
 
-/// Writes to every session through the last node, and returns the mean size of the causal tokens in bytes.
+/// Updates every session through the cluster's last node. Returns the mean size, in bytes, of the causal
+/// tokens (read-your-writes tokens) in the responses.
 async fn write_sessions_on_last_node(region: &RecoveryFixture) -> Result<f64, CliError> {
     let node = SessionServiceClient::new(
         tls::connect_channel(region.cluster.state(), &region.last_node()?.address).await?,

@@ -23,12 +23,16 @@ fn check_help_examples(command: &Command, path: &[&str], checked: &mut Vec<Strin
     let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let examples: Vec<&str> = help.lines().filter_map(extract_example).collect();
     let name = path.join(" ");
-    assert!(!examples.is_empty() && help.contains("Example"), "the help of {name:?} shows no example");
+    assert!(
+        !examples.is_empty() && help.contains("Example"),
+        "the help for {name:?} must include an example"
+    );
     for example in examples {
         let matches = Cli::command().try_get_matches_from(split_shell_words(example));
-        let matches = matches.unwrap_or_else(|error| panic!("an example of {name:?}: {example}\n{error}"));
+        let matches =
+            matches.unwrap_or_else(|error| panic!("invalid example for {name:?}: {example}\n{error}"));
         let example_path = subcommand_path(&matches);
-        assert!(example_path.starts_with(path), "{example:?} stands in the help of {name:?}");
+        assert!(example_path.starts_with(path), "{example:?} must not appear in the help for {name:?}");
     }
     for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
         check_help_examples(subcommand, &[path, &[subcommand.get_name()]].concat(), checked);

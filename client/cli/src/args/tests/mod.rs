@@ -27,7 +27,9 @@ fn up_parses_region_and_wan_options() {
         "--wan-bandwidth",
         "100mbit",
     ];
-    let Command::Up(up) = Cli::try_parse_from(line).unwrap().command else { panic!("not up") };
+    let Command::Up(up) = Cli::try_parse_from(line).unwrap().command else {
+        panic!("expected the `up` command")
+    };
     assert_eq!(up.shape.regions.unwrap(), ["eu", "us"]);
     assert_eq!(up.shape.nodes, Some(2));
     assert_eq!(up.shape.wan.as_millis(), 40);
@@ -61,10 +63,12 @@ fn rejects_each_quorum_for_reads() {
 fn explain_and_watch_accept_id_with_leading_hyphen() {
     let line = ["sojourn", "explain", "--output", "json", "shop", "-x7"];
     let cli = Cli::try_parse_from(line).unwrap();
-    let Command::Explain(explain) = cli.command else { panic!("not explain") };
+    let Command::Explain(explain) = cli.command else { panic!("expected the `explain` command") };
     assert_eq!((explain.id.as_str(), cli.output), ("-x7", Format::Json));
     let line = ["sojourn", "watch", "shop", "--session", "-x7", "--json"];
-    let Command::Watch(watch) = Cli::try_parse_from(line).unwrap().command else { panic!("not watch") };
+    let Command::Watch(watch) = Cli::try_parse_from(line).unwrap().command else {
+        panic!("expected the `watch` command")
+    };
     assert_eq!((watch.session.as_deref(), watch.json), (Some("-x7"), true));
 }
 
@@ -75,9 +79,9 @@ fn session_commands_accept_id_with_leading_hyphen() {
         let Command::Session(session) = Cli::try_parse_from(line).unwrap().command else {
             panic!("{rest:?}")
         };
-        assert_eq!(session.reach.namespace, "shop", "{rest:?}: what follows the id is still an option");
+        assert_eq!(session.reach.namespace, "shop", "{rest:?}: options after the ID must still be parsed");
         match session.command {
-            SessionCommand::Create(_) => panic!("it has no id"),
+            SessionCommand::Create(_) => panic!("expected a subcommand that takes an ID"),
             SessionCommand::Get(args) => args.target.id,
             SessionCommand::Set(args) => args.target.id,
             SessionCommand::Unset(args) => args.target.id,
@@ -100,17 +104,21 @@ fn session_commands_accept_id_with_leading_hyphen() {
     }
     let line = ["sojourn", "principal", "logout", "ada", "--keep", "-x7"];
     let Command::Principal(args) = Cli::try_parse_from(line).unwrap().command else {
-        panic!("not principal")
+        panic!("expected the `principal` command")
     };
-    let PrincipalCommand::Logout { keep, .. } = args.command else { panic!("not logout") };
+    let PrincipalCommand::Logout { keep, .. } = args.command else {
+        panic!("expected the `logout` subcommand")
+    };
     assert_eq!(keep.as_deref(), Some("-x7"));
 }
 
 #[test]
 fn session_add_accepts_negative_amount() {
     let line = ["sojourn", "session", "add", "id", "stock=-2", "--member", "tags=a"];
-    let Command::Session(session) = Cli::try_parse_from(line).unwrap().command else { panic!("not session") };
-    let SessionCommand::Add(add) = session.command else { panic!("not add") };
+    let Command::Session(session) = Cli::try_parse_from(line).unwrap().command else {
+        panic!("expected the `session` command")
+    };
+    let SessionCommand::Add(add) = session.command else { panic!("expected the `add` subcommand") };
     assert_eq!(add.counters, ["stock=-2"]);
     assert_eq!(add.members, ["tags=a"]);
 }
@@ -119,7 +127,7 @@ fn session_add_accepts_negative_amount() {
 fn bench_parses_selection_and_rejects_empty_workload() {
     let parse = |rest: &[&str]| match Cli::try_parse_from([&["sojourn", "bench"], rest].concat())?.command {
         Command::Bench(bench) => Ok(bench),
-        other => panic!("not bench: {other:?}"),
+        other => panic!("expected the `bench` command, got {other:?}"),
     };
     let all = parse(&[]).unwrap();
     assert!(all.selects_any(&[BenchmarkKind::Memory]));
@@ -170,8 +178,8 @@ fn json_value_flag_is_distinct_from_json_output_flag() {
     let parse = |line: &[&str]| {
         let cli = Cli::try_parse_from(line).unwrap();
         let format = cli.format();
-        let Command::Session(session) = cli.command else { panic!("not session") };
-        let SessionCommand::Set(set) = session.command else { panic!("not set") };
+        let Command::Session(session) = cli.command else { panic!("expected the `session` command") };
+        let SessionCommand::Set(set) = session.command else { panic!("expected the `set` subcommand") };
         (format, set.json)
     };
     assert_eq!(parse(&["sojourn", "session", "set", "id", "a=1", "--json"]), (Format::Human, true));
@@ -185,7 +193,7 @@ fn json_value_flag_is_distinct_from_json_output_flag() {
 fn explain_treats_single_argument_as_session_id() {
     let parse = |rest: &[&str]| {
         let cli = Cli::try_parse_from([&["sojourn", "explain"], rest].concat()).unwrap();
-        let Command::Explain(explain) = cli.command else { panic!("not explain") };
+        let Command::Explain(explain) = cli.command else { panic!("expected the `explain` command") };
         explain.session().map(|(namespace, id)| format!("{namespace} {id}"))
     };
     assert_eq!(parse(&["-x7", "--region", "us"]).unwrap(), "default -x7");
@@ -210,7 +218,7 @@ fn rejects_duplicate_or_missing_namespace() {
     let Command::Archive(archive) =
         parse(&["sojourn", "archive", "--namespace", "shop", "--dir", "x"]).unwrap().command
     else {
-        panic!("not archive")
+        panic!("expected the `archive` command")
     };
     assert_eq!(archive.source.namespace.name(), "shop");
 }

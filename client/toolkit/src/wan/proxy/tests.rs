@@ -41,7 +41,7 @@ async fn partitioned_link_holds_data_until_healed() {
     entry.write_all(b"held").await.unwrap();
     let mut read = [0; 4];
     let hung = tokio::time::timeout(Duration::from_secs(60), exit.read_exact(&mut read)).await;
-    assert!(hung.is_err(), "bytes passed a cut link");
+    assert!(hung.is_err(), "no bytes must cross a partitioned link");
     link.set_mode(LinkMode::Up);
     exit.read_exact(&mut read).await.unwrap();
     assert_eq!(&read, b"held");

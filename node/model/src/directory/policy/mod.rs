@@ -11,7 +11,8 @@ use std::sync::Arc;
 use crate::command::{Changes, Create};
 use crate::session::{Body, Dot, Key, Name, Register, Session, SessionLimits, Value, ValueKind};
 
-/// The label that distinguishes the keys of policy records from other keys in the global partition.
+/// The label that is hashed into the key of a policy record, so that the key cannot collide with those of
+/// other record types.
 const POLICY_RECORD_KIND: &str = "policy";
 
 /// The action to take when a login would exceed a principal's session limit.
@@ -32,7 +33,7 @@ pub struct Policy {
     /// The time at which all sessions of the namespace were last logged out, in milliseconds since the Unix
     /// epoch. Sessions created before that time are invalid.
     ///
-    /// This is not a setting: only [`Self::namespace_logout_changes`] changes it.
+    /// Unlike the settings, this field is changed only by [`Self::namespace_logout_changes`].
     pub ended_before_ms: u64,
     /// The idle timeout in milliseconds. It is both the default and the longest that a client may request.
     pub idle_timeout_ms: Option<u64>,
@@ -149,8 +150,8 @@ impl Policy {
         policy
     }
 
-    /// Returns the changes that store this policy in its record. They remove all unset settings, and
-    /// increment the version.
+    /// Returns the changes that write this policy to its stored record. The changes also remove the settings
+    /// that are `None`, and increment the policy's version.
     #[must_use]
     pub fn to_changes(&self) -> Changes {
         let set: Vec<(Name, Value)> =
@@ -174,8 +175,8 @@ impl Policy {
         }
     }
 
-    /// If the write with the ID `dot` logged out the whole namespace, returns its time in milliseconds since
-    /// the Unix epoch.
+    /// Returns the time of the namespace logout that the write with the ID `dot` performed, in milliseconds
+    /// since the Unix epoch. Returns `None` if the write did not log out the namespace.
     pub(super) fn namespace_logout_time_ms(body: &Body, dot: Dot) -> Option<u64> {
         let ended = body.attributes.get(ENDED_BEFORE_ATTRIBUTE)?;
         ended.writes().iter().find(|write| write.dot == dot).map(|write| write.hlc >> 16)

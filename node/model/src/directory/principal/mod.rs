@@ -36,7 +36,8 @@ const PRINCIPAL_NAME_ATTRIBUTE: &str = "principal";
 /// The session list of a principal (a user or machine) and its global logouts, decoded from its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Principal {
-    /// For each global logout ID, the IDs of the writes that recorded the logout.
+    /// The principal's global logouts. Maps each logout's random ID to a version vector of the writes that
+    /// recorded that logout.
     global_logouts: BTreeMap<Bytes, VersionVector>,
     /// The sessions that are exempt from a global logout, as pairs of session key and logout ID.
     logout_exemptions: BTreeSet<(Key, Bytes)>,
@@ -143,7 +144,8 @@ impl Principal {
         epoch
     }
 
-    /// Returns why the principal's records mark the session `key` as ended, or `None` if they do not.
+    /// Returns why the session `key` was ended: by a global logout, an individual logout or the session
+    /// limit. Returns `None` if none of these applies.
     ///
     /// If `sessions_max` is above 0, only that many of the newest logins are valid.
     #[must_use]
@@ -157,8 +159,8 @@ impl Principal {
         self.end_cause_given_seen_logouts(key, &auth.epoch_seen, sessions_max, now_ms)
     }
 
-    /// Like [`Self::end_cause`], but instead of the whole login takes only `epoch_seen`, the global logouts
-    /// that the login had seen.
+    /// Returns why the session `key` was ended, or `None` if it was not. Unlike [`Self::session_end_cause`],
+    /// this needs only `seen_logouts`, the global logouts that were known when the session logged in.
     pub fn end_cause_given_seen_logouts(
         &self,
         key: &Key,
@@ -214,7 +216,8 @@ impl Principal {
             .map_or(now_ms, |at_ms| at_ms + 1)
     }
 
-    /// Returns whether [`Self::sessions_newest_first`] includes the session.
+    /// Returns whether the session is in the principal's session list, was not ended individually, and is not
+    /// past its absolute deadline.
     #[must_use]
     pub fn is_listed(&self, key: &Key, now_ms: u64) -> bool {
         self.sessions_newest_first(now_ms).any(|entry| entry.key == *key)
@@ -223,8 +226,10 @@ impl Principal {
     /// Returns the changes that add a login to the session list and enforce the session limit.
     ///
     /// Sessions over the limit are ended permanently, so they cannot become valid again when a newer session
-    /// ends. `inactive` lists sessions that the caller believes have already ended. They are evicted first,
-    /// so that fewer live sessions are.
+    /// ends.
+    ///
+    /// `inactive` lists sessions that the caller believes have already ended. The changes evict these first,
+    /// which spares live sessions.
     #[must_use]
     pub fn record_login(
         &self,
@@ -255,8 +260,9 @@ impl Principal {
         ])
     }
 
-    /// Returns the changes that copy a session's list entry into the principal's current record, so that the
-    /// entry outlives the older record. Returns `None` if the session is not listed.
+    /// Returns the changes that copy a session's list entry into the principal's record for the current time
+    /// period, so that the entry survives when the older record expires. Returns `None` if the session is not
+    /// in the list.
     pub fn relist_session(&self, key: &Key) -> Option<Changes> {
         Some(build_set_changes([(
             SESSION_LIST_SET,
@@ -309,10 +315,10 @@ impl Principal {
         )])
     }
 
-    /// Returns the changes for a global logout, which ends all sessions except `kept`, including sessions
-    /// that this node has not received yet.
+    /// Returns the changes for a global logout, which ends all sessions except `exempt_session`. This
+    /// includes sessions that this node has not received yet.
     ///
-    /// `logout` is a random ID that must never be reused. The changes also remove the ended sessions from the
+    /// `logout_id` is random, and must never be reused. The changes also remove the ended sessions from the
     /// list, so that they no longer count toward the session limit.
     #[must_use]
     pub fn log_out_everywhere(&self, logout: [u8; 16], kept: Option<&Key>) -> Changes {
@@ -396,8 +402,8 @@ fn decode_key_with_suffix(member: &[u8]) -> Option<(Key, &[u8])> {
     Some((Key(*key), suffix))
 }
 
-/// Returns the members to add to `ENDED_SESSIONS_SET` to evict the oldest sessions beyond `sessions_max`.
-/// `reserved_slots` is the number of slots to keep free for new logins.
+/// Encodes the oldest sessions beyond `sessions_max` as members of `ENDED_SESSIONS_SET`. Adding them to that
+/// set evicts the sessions. `reserved_slots` lowers the limit, to leave space for new logins.
 fn encode_evicted_sessions<'a>(
     newest_first: impl Iterator<Item = &'a SessionListEntry>,
     sessions_max: usize,

@@ -52,7 +52,10 @@ impl Replica {
         let ends_any = |record: &Session| {
             epoch::contains_any_logout(&record.encode(), &DecodeLimits::default()).unwrap()
         };
-        assert!(ended.is_none() || self.record.as_ref().is_some_and(ends_any), "a glance is enough");
+        assert!(
+            ended.is_none() || self.record.as_ref().is_some_and(ends_any),
+            "`contains_any_logout` must detect every logout"
+        );
         ended
     }
 
@@ -104,7 +107,7 @@ fn exemption_applies_to_only_one_global_logout() {
     assert_eq!(
         eu.end_cause(1, &kept),
         Some(SessionEndCause::Everywhere),
-        "the other logout did not spare it"
+        "an exemption must not apply to a concurrent logout"
     );
     let again = eu.log_in(1, 3, 0);
     eu.log_out_everywhere(3, None);
@@ -112,7 +115,7 @@ fn exemption_applies_to_only_one_global_logout() {
     assert_eq!(
         eu.end_cause(1, &again),
         Some(SessionEndCause::Everywhere),
-        "kept by a later one of the same node"
+        "a later exemption must not undo an earlier logout"
     );
 }
 
@@ -136,7 +139,7 @@ fn session_limit_evicts_the_oldest_session_permanently() {
     let by_max = Some(SessionEndCause::ByName { reason: "sessions_max".into() });
     assert_eq!(eu.end_cause(1, &oldest), by_max);
     eu.write(eu.principal().unlist_session(&key(3), 2, NOW_MS).unwrap());
-    assert_eq!(eu.end_cause(1, &oldest), by_max, "a newer one is over, and it does not come back");
+    assert_eq!(eu.end_cause(1, &oldest), by_max, "freeing a slot must not resurrect the evicted session");
     assert!(eu.principal().unlist_session(&key(3), 2, NOW_MS).is_none());
 }
 
@@ -155,7 +158,11 @@ fn replicas_evict_the_same_sessions_after_a_network_partition() {
     }
     us.write(us.principal().unlist_session(&key(3), 2, NOW_MS).unwrap());
     let by_max = Some(SessionEndCause::ByName { reason: "sessions_max".into() });
-    assert_eq!(us.principal().end_cause(&key(1), &auths[0], 2, NOW_MS), by_max, "it does not come back");
+    assert_eq!(
+        us.principal().end_cause(&key(1), &auths[0], 2, NOW_MS),
+        by_max,
+        "the evicted session must stay ended"
+    );
 }
 
 /// Returns a replica that is one session over the limit after a network partition has healed, and the login
@@ -187,7 +194,11 @@ fn evicted_session_stays_ended_when_a_slot_is_freed_or_the_limit_is_lifted() {
     let (mut eu, victim) = over_limit_after_network_partition();
     eu.write(eu.principal().end_session(&key(1), "lost_phone", 2, NOW_MS));
     let by_name = Some(SessionEndCause::ByName { reason: "lost_phone".into() });
-    assert_eq!(eu.principal().end_cause(&key(1), &victim, 2, NOW_MS), by_name, "the reason given");
+    assert_eq!(
+        eu.principal().end_cause(&key(1), &victim, 2, NOW_MS),
+        by_name,
+        "the explicit reason must be reported"
+    );
 }
 
 #[test]
@@ -198,7 +209,7 @@ fn evicts_inactive_sessions_before_the_oldest_one() {
     assert_eq!(eu.listed_keys(), [key(3), key(1)]);
     let ended = |number, auth| eu.principal().end_cause(&key(number), auth, 2, NOW_MS);
     assert_eq!(ended(1, &auths[0]), None);
-    assert!(ended(2, &auths[1]).is_some(), "it was used elsewhere, perhaps: one of them has to end");
+    assert!(ended(2, &auths[1]).is_some(), "the inactive session must be evicted");
 }
 
 #[test]
@@ -212,9 +223,17 @@ fn globally_logged_out_sessions_do_not_count_toward_the_limit() {
     eu.log_out_everywhere(1, Some(1));
     assert_eq!(eu.listed_keys(), [key(1)]);
     eu.log_in(3, 3, 2);
-    assert_eq!(eu.principal().end_cause(&key(1), &kept, 2, NOW_MS), None, "the limit is not reached");
+    assert_eq!(
+        eu.principal().end_cause(&key(1), &kept, 2, NOW_MS),
+        None,
+        "logged-out sessions must not count toward the limit"
+    );
     us.merge_from(&eu);
-    assert_eq!(us.listed_keys(), [key(2), key(3), key(1)], "a login at the same time elsewhere stays listed");
+    assert_eq!(
+        us.listed_keys(),
+        [key(2), key(3), key(1)],
+        "a concurrent login on another replica must stay listed"
+    );
     assert_eq!(us.end_cause(2, &again), Some(SessionEndCause::Everywhere));
 }
 

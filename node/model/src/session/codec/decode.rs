@@ -48,8 +48,8 @@ pub(super) fn decode_session(record: &Bytes, items_max: usize) -> Result<Session
 }
 
 impl<'a> Decoder<'a> {
-    /// Checks that the whole record was read, and that the record referred to every writer in its origin
-    /// table.
+    /// Checks that the whole record was read, and that every node in the record's table of writers
+    /// (`origin_table`) was referred to at least once.
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
         self.origin_table.check_all_referenced()?;
         self.reader.finish()
@@ -174,19 +174,20 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Returns the idle timeout that was set after the session's creation, without advancing the decoder. The
-    /// register is empty if there is none. The decoder must be at the start of the login section.
+    /// Looks ahead for the session's changed idle timeout, without advancing the decoder. Returns an empty
+    /// register if the timeout has not changed since the session was created. The decoder must be at the
+    /// start of the record's login section.
     pub(crate) fn peek_idle_timeout_ms(&mut self, sections: u8) -> Result<Register<u64>, DecodeError> {
         Ok(self
             .peek_idle_timeout_with(sections, |it| it.read_register(Self::read_duration_ms))?
             .unwrap_or_default())
     }
 
-    /// Calls `read` to decode the idle timeout that was set after the session's creation, and then restores
-    /// the decoder's position. Returns `None` if the record has no such timeout.
+    /// Looks ahead for the session's changed idle timeout and decodes it with `read`, without advancing the
+    /// decoder. Returns `None` if the timeout has not changed since the session was created.
     ///
-    /// The decoder must be at the start of the login section. The idle timeout is stored as the first
-    /// attribute, so only the login has to be skipped.
+    /// The decoder must be at the start of the record's login section. The idle timeout is stored as the
+    /// first attribute, so only the login has to be skipped.
     #[inline(always)]
     pub(crate) fn peek_idle_timeout_with<T>(
         &mut self,
@@ -415,8 +416,8 @@ impl<'a> Decoder<'a> {
         ))
     }
 
-    /// Skips the metadata of a register write, and stops before its value. Returns the same flags as
-    /// [`Self::read_dot_and_flags`].
+    /// Skips the ID, causal context and timestamp of a register write, and stops before its value. Returns
+    /// the write's flags, in which bit 0 means that another write follows.
     #[inline(always)]
     fn skip_write_metadata(&mut self) -> Result<u8, DecodeError> {
         let flags = self.reader.skip_varint()?;
@@ -461,7 +462,7 @@ impl<'a> Decoder<'a> {
             // The level is stored plus one, so 0 means a removed login, which has no other fields.
             if self.reader.read_varint()? != 0 {
                 // Skip the principal, the authentication time, the methods and roles, the CSRF secret and the
-                // revocation vector.
+                // version vector of global logouts.
                 self.reader.read_prefixed_slice()?;
                 self.reader.read_varint()?;
                 for _ in 0..2 {
@@ -502,7 +503,8 @@ pub(crate) fn name_equals(encoded: &[u8], name: &str) -> bool {
     encoded.len() == name.len() && encoded.iter().rev().eq(name.as_bytes().iter().rev())
 }
 
-/// Reads the entry names of one section, and checks that they are strictly ascending.
+/// Reads the names in a record's list of attributes, counters or sets, and checks that they are strictly
+/// ascending.
 #[derive(Debug, Default)]
 pub(crate) struct EntryNameReader<'a> {
     previous_name: Option<&'a str>,

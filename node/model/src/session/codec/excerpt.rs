@@ -62,8 +62,8 @@ impl<'n> EntrySelection<'n> {
     }
 }
 
-/// Returns the body of a replicated change if it modifies only attributes, counters, sets and the time of the
-/// last use.
+/// Returns the content of a replicated change (`fragment`), provided that it modifies only attributes,
+/// counters, sets and the session's last-use time. Returns `None` for any other change.
 pub(super) fn body_if_only_entries_changed(fragment: &Session) -> Option<&Body> {
     let body = fragment.body().filter(|_| !fragment.complete)?;
     // The pattern lists every field, so that a new field of `Body` causes a compile error here.
@@ -102,13 +102,13 @@ pub struct SkippedCounts {
     pub sets: usize,
     /// The number of members in the largest set that was not decoded.
     pub set_members: usize,
-    /// The number of members that were skipped in a partially decoded set. If there is such a set, no other
-    /// set was decoded.
+    /// The number of members that were skipped in a set of which only selected members were decoded. At most
+    /// one set is decoded in this way, and all other sets are then skipped.
     pub partially_decoded_set_members: usize,
 }
 
-/// The record from which an excerpt (a partially decoded session) was read, with the byte offsets needed to
-/// write the changed entries back.
+/// An encoded session of which only selected attributes, counters and sets were decoded. It stores the byte
+/// offsets that are needed to write their changes back.
 pub struct ExcerptSource<'n> {
     record: Bytes,
     creation_metadata: CreationMetadata,
@@ -116,8 +116,8 @@ pub struct ExcerptSource<'n> {
     /// The byte offset of the content, which follows the header.
     content_offset: usize,
     section_mask: u8,
-    /// The byte offset of the section that stores the session ID's rotations. The sections for replayed IDs
-    /// and the login follow it.
+    /// The byte offset in `record` of the section that stores the session ID rotations. All bytes from here
+    /// up to the attributes are copied unchanged when the record is encoded again.
     rotations_offset: usize,
     idle_timeout_ms: Register<u64>,
     attribute_offsets: SectionOffsets<'n>,
@@ -147,10 +147,11 @@ struct EntrySpan<'n> {
     end_offset: usize,
 }
 
-/// Decodes only the selected entries of a record, so that a new write by `origin` can change them.
+/// Decodes only the selected attributes, counters and sets of a record, so that a new write can change them.
+/// `origin` identifies the node that makes the write.
 ///
-/// Returns `None` if the whole session must be decoded instead, because the session has ended or the record
-/// does not refer to `origin` yet.
+/// Returns `None` if the whole session must be decoded instead. That is the case if the session has ended, or
+/// if `origin` is not in the record's table of writers yet.
 pub fn decode_excerpt_for_write<'n>(
     record: &Bytes,
     selection: &EntrySelection<'n>,
@@ -160,8 +161,8 @@ pub fn decode_excerpt_for_write<'n>(
     decode_excerpt(record, selection, |table| table.contains(origin), limits)
 }
 
-/// Decodes only the entries of a record that the replicated change `fragment` modifies, so that it can be
-/// merged. Returns `None` if the merge needs the whole session.
+/// Decodes only those attributes, counters and sets of a record that the replicated change `fragment`
+/// modifies, so that the change can be merged. Returns `None` if the merge needs the whole session.
 pub fn decode_excerpt_for_merge<'n>(
     record: &Bytes,
     fragment: &'n Session,
@@ -178,11 +179,11 @@ pub fn decode_excerpt_for_merge<'n>(
     Ok(excerpt.filter(|(session, _)| session.birth == fragment.birth))
 }
 
-/// Returns a partial session that contains only the selected entries and the time of the last use, or `None`
-/// if the session has ended.
+/// Returns a partial session that contains only the selected attributes, counters and sets, and the session's
+/// last-use time. Returns `None` if the session has ended.
 ///
-/// Merging the result into an older copy of the record, which differs only in those entries, gives the
-/// current record.
+/// The result works as a delta: if only those entries have changed since an older copy of the record, merging
+/// the result into that copy gives the current record.
 pub fn extract_fragment(
     record: &Bytes,
     selection: &EntrySelection<'_>,
@@ -314,8 +315,9 @@ fn decode_excerpt<'n>(
 }
 
 impl<'a> Decoder<'a> {
-    /// Decodes the `wanted` entries of one section into `decoded`, calls `skip` for the others, and returns
-    /// the section's offsets.
+    /// Reads a record's list of attributes, counters or sets. Decodes the entries named in `wanted` into
+    /// `decoded`, and calls `skip` for the others. Returns the byte offsets of the list and of the wanted
+    /// entries.
     fn read_selected_entries<'n, T>(
         &mut self,
         is_present: bool,
@@ -356,11 +358,11 @@ impl<'a> Decoder<'a> {
 }
 
 impl ExcerptSource<'_> {
-    /// Returns a copy of the record in which the entries of `changed`, the modified partial session, replace
-    /// the old ones.
+    /// Returns a new encoded record, in which the attributes, counters and sets in `changed` replace the old
+    /// ones. `changed` is the partially decoded session after the caller has modified it.
     ///
     /// Returns `None` if the creation metadata or idle timeout changed, or the session ended. The caller must
-    /// then change the whole session instead.
+    /// then decode and change the whole session instead.
     pub fn splice_excerpt(self, changed: &Session) -> Option<Bytes> {
         let is_changed = |body: &Body| body.lapsed.is_some() || body.idle_timeout_ms != self.idle_timeout_ms;
         let body =

@@ -149,8 +149,8 @@ pub fn read_header<'a>(reader: &mut Reader<'a>) -> Result<(RecordHeader<'a>, Ori
     ))
 }
 
-/// Reads a Redis key's generation and logout rule tag, which follow the flags in encoding version 2. Returns
-/// `Generation::NONE` and 0 for version 1, which has neither.
+/// Reads a Redis key's generation (version) and the two-bit code of its logout rule from a record's header.
+/// Encoding version 1 stores neither, so for such a record this returns `Generation::NONE` and 0.
 #[inline(always)]
 pub(super) fn read_generation(reader: &mut Reader<'_>, flags: u8) -> Result<(Generation, u8), DecodeError> {
     const NON_CANONICAL_GENERATION_ERROR: DecodeError = DecodeError::Malformed("non-canonical generation");

@@ -21,11 +21,13 @@ pub(super) struct MemberOffsets<'n> {
 }
 
 impl<'a> Decoder<'a> {
-    /// Decodes the members that `is_wanted` selects, and skips the others.
+    /// Decodes the members of a set that `is_wanted` selects, and skips the others.
     ///
-    /// `is_wanted` also receives each member's start offset, and `on_member_end` receives the end offset of
-    /// each decoded member. Returns the decoded members, the number of skipped members, and the offset of the
-    /// first member.
+    /// Returns the decoded members, the number of skipped members, and the byte offset of the set's first
+    /// member.
+    ///
+    /// `is_wanted` receives each member and its start offset. `on_member_end` is called with the end offset
+    /// of each decoded member.
     pub(super) fn read_filtered_members(
         &mut self,
         mut is_wanted: impl FnMut(&'a [u8], usize) -> bool,

@@ -53,10 +53,11 @@ pub use self::excerpt::Unread;
 
 use super::Session;
 
-/// The encoding version of records that have no Redis key generation number. Every release can read it.
+/// The encoding version for records without a generation, which is the version number of a Redis key. Every
+/// release can read this encoding.
 const VERSION_WITHOUT_GENERATION: u8 = 1;
-/// The encoding version of records that have a Redis key generation number. It requires version 6 of the
-/// on-disk data format.
+/// The encoding version for records with a generation, which is the version number of a Redis key. This
+/// encoding requires version 6 of the on-disk data format.
 const VERSION_WITH_GENERATION: u8 = 2;
 
 /// The reserved attribute name under which a changed idle timeout is stored.
@@ -65,8 +66,8 @@ const VERSION_WITH_GENERATION: u8 = 2;
 /// meaning, but store and replicate it like any other attribute.
 const IDLE_TIMEOUT_ATTRIBUTE: &str = "";
 
-/// The base from which creation times are encoded: 2026-01-01T00:00:00Z, in milliseconds since the Unix
-/// epoch.
+/// The reference time 2026-01-01T00:00:00Z, in milliseconds since the Unix epoch. A record stores its
+/// creation time as an offset from this time.
 const CREATION_BASE_MS: u64 = 1_767_225_600_000;
 
 /// The mask for 48 bits of milliseconds, the wall clock part of a hybrid logical clock timestamp.

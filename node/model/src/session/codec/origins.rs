@@ -30,8 +30,8 @@ impl OriginTable {
         origins
     }
 
-    /// Adds an origin if it is missing. This shifts later indexes, so add all origins before encoding any
-    /// index.
+    /// Adds a writer to the table if it is missing. This shifts the indexes of the writers that sort after
+    /// it, so add all writers before encoding any index.
     pub(super) fn add(&mut self, origin: Origin) {
         if !self.contains(origin) {
             self.origins.insert(self.index_of(origin) as usize, origin);
@@ -95,7 +95,8 @@ impl OriginTable {
         self.origins.first().copied().unwrap_or_default()
     }
 
-    /// Returns the origin at `index`, and marks it as referenced.
+    /// Returns the writer at `index` in the table, and notes that the record refers to it, for
+    /// `check_all_referenced`.
     pub(crate) fn resolve_index(&mut self, index: u64) -> Result<Origin, DecodeError> {
         let index = usize::try_from(index).unwrap_or(usize::MAX);
         let origin = self.origins.get(index).ok_or(DecodeError::Malformed("unknown origin"))?;
@@ -105,7 +106,8 @@ impl OriginTable {
         Ok(*origin)
     }
 
-    /// Rejects a table with an unreferenced origin, which the canonical encoding never has.
+    /// Checks that the decoded record referred to every writer in the table. The canonical encoding never
+    /// lists an unused writer.
     pub(crate) fn check_all_referenced(&self) -> Result<(), DecodeError> {
         let unused = self.referenced_flags.iter().any(|used| !used);
         if unused { Err(DecodeError::Malformed("unused origin")) } else { Ok(()) }

@@ -19,16 +19,16 @@ use super::write::Writer;
 use super::{DecodeError, DecodeLimits, RecordSection, SkippedCounts};
 use crate::session::{AttributeRef, Dot, Session, SessionView};
 
-/// The size up to which a patched record of a different length is copied to a new buffer instead of being
-/// resized, in bytes. Copying a small record is faster, because resizing reads allocator tables that are
-/// rarely in the CPU cache.
+/// The largest patched record that is copied to a new buffer when its length changes, in bytes. Larger
+/// records are resized in place. Copying a small record is faster, because resizing reads allocator tables
+/// that are rarely in the CPU cache.
 const COPIED_RECORD_BYTES_MAX: usize = 2 << 10;
 
 /// A compact version vector: the ID of each writer's latest write, sorted by writer.
 type InlineVersionVector = SmallVec<[Dot; 2]>;
 
-/// The byte range of an attribute's writes, and the version vector that covers those writes and their causal
-/// contexts.
+/// The location of one attribute in an encoded record, with a version vector of the attribute's stored writes
+/// and all writes that they had seen.
 struct LocatedAttribute {
     writes_byte_range: Range<usize>,
     version_vector: InlineVersionVector,
@@ -52,8 +52,8 @@ pub struct Patch {
     /// The replacements, sorted by offset. Each pairs a byte range in the record with the range in
     /// `replacement_writer` that replaces it.
     splices: SmallVec<[(Range<usize>, Range<usize>); 2]>,
-    /// The replacement bytes. If the patch is for a new local write, they are preceded by the encoded change
-    /// to replicate.
+    /// The buffer that contains the replacement bytes. For a new local write, the buffer starts with the
+    /// encoded change to send to other replicas, and the replacement bytes follow.
     replacement_writer: Writer,
     encoded_fragment_len: usize,
 }
@@ -103,11 +103,12 @@ impl<'r> PatchTarget<'r> {
         Ok(names.next().is_none().then_some(located))
     }
 
-    /// Builds the patch for a new write to the located attributes, together with the change to replicate. A
-    /// `last_seen_ms` of 0 leaves the time of the last use unchanged.
+    /// Builds the patch that overwrites this target's attributes with `attributes`. The patch also contains
+    /// the encoded change to send to other replicas. A `last_seen_ms` of 0 leaves the session's last-use time
+    /// unchanged.
     ///
-    /// Returns `None` if the record does not refer to the writer yet, or if an attribute already includes the
-    /// write's ID.
+    /// Returns `None` if the writing node is not in the record's table of writers yet, or if an attribute's
+    /// version vector already covers `dot`.
     pub(crate) fn build_write_patch(
         mut self,
         (dot, hlc): (Dot, u64),
@@ -118,8 +119,8 @@ impl<'r> PatchTarget<'r> {
             if !self.origin_table.contains(dot.origin) || covers_dot(version_vector, dot) {
                 return None;
             }
-            // From here on, `clock` is the new write's causal context, which must omit the write's own
-            // origin.
+            // From here on, `version_vector` is the new write's causal context, which must omit the write's
+            // own origin.
             version_vector
                 .retain(|seen| seen.origin != dot.origin && !crate::injected_bug!(PatchHasSeenNothing));
         }
@@ -163,9 +164,11 @@ impl<'r> PatchTarget<'r> {
         encoder.writer
     }
 
-    /// Builds a patch that overwrites each located attribute with one of `writes`, which `encode_write`
-    /// encodes. The replacement bytes are appended to `fragment`, which contains the encoded change to
-    /// replicate or is empty.
+    /// Builds a patch that replaces each of this target's attributes with the matching element of `writes`,
+    /// as encoded by `encode_write`.
+    ///
+    /// `fragment` becomes the patch's buffer, to which the replacement bytes are appended. It is either
+    /// empty, or contains the encoded change to send to other replicas.
     fn build_patch<T>(
         self,
         fragment: Writer,
@@ -229,8 +232,8 @@ impl Patch {
         (!patch.splices.is_empty()).then_some(patch)
     }
 
-    /// Returns the encoded change to replicate for a new local write. It is empty if the patch was built by
-    /// `from_fragment`.
+    /// Returns the encoded change that must be sent to other replicas. It is empty if the patch applies a
+    /// change that was itself received from another replica.
     pub fn encoded_fragment(&self) -> &[u8] {
         &self.replacement_writer.buffer[..self.encoded_fragment_len]
     }
@@ -280,8 +283,9 @@ fn covers_dot(clock: &InlineVersionVector, dot: Dot) -> bool {
 }
 
 impl Decoder<'_> {
-    /// Calls `read` with the name of each entry in a record section, without validating the names. Pass
-    /// `false` for `has_more` if the record lacks the section.
+    /// Iterates over a record's list of attributes, counters or sets. Calls `read` with each entry's name,
+    /// which is not validated, and `read` must consume the rest of the entry. Pass `false` for `has_more` if
+    /// the record has no such list.
     pub(super) fn for_each_entry(
         &mut self,
         mut has_more: bool,

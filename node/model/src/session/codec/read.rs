@@ -30,8 +30,8 @@ impl<'a> Reader<'a> {
         self.record
     }
 
-    /// Counts one more decoded item, such as a name or a write, against `items_max`. Call this before
-    /// allocating memory for the item.
+    /// Counts one more decoded item, such as a name or a write, and fails if the record has more than
+    /// `items_max` items. Call this before allocating memory for the item.
     pub(crate) fn count_item(&mut self) -> Result<(), DecodeError> {
         let too_many =
             DecodeError::TooLarge { what: "items", limit: self.items_max, actual: self.items_max + 1 };
@@ -119,8 +119,8 @@ impl<'a> Reader<'a> {
         self.read_slice(len)
     }
 
-    /// Skips an attribute value. Its prefix stores the kind in the lowest two bits, and the length in the
-    /// others.
+    /// Skips an attribute value. The value starts with a varint, which stores its type in the lowest two bits
+    /// and its length in the remaining bits.
     #[inline(always)]
     pub(crate) fn skip_value(&mut self) -> Result<(), DecodeError> {
         let head = self.read_usize()?;

@@ -58,7 +58,7 @@ fn value_wins_over_concurrent_removal_then_highest_timestamp_wins() {
     let high = start.write(dot(3, 1), 30, text_value("high"));
     let all = merge_pair(&merge_pair(&removed, &low, Register::merge), &high, Register::merge);
     assert_eq!(all.value(), text_value("high").as_ref());
-    assert_eq!(all.writes().len(), 3, "the losers stay visible until the next write");
+    assert_eq!(all.writes().len(), 3, "losing writes must stay visible until the next write");
     let next = all.write(dot(2, 2), 31, None);
     assert_eq!(merge_pair(&all, &next, Register::merge), next);
     assert_eq!(next.value(), None);
@@ -177,9 +177,17 @@ fn latest_idle_timeout_wins_whether_shorter_or_longer() {
     let short = set(&initial, dot(1, 1), 10, 2_000);
     assert_eq!((short.idle_timeout_ms(), short.expires_at_ms()), (2_000, SESSION_CREATED_MS + 2_010));
     let long = set(&short, dot(2, 1), 20, 9_000_000);
-    assert_eq!(long.expires_at_ms(), SESSION_CREATED_MS + 9_000_020, "longer than at its birth");
+    assert_eq!(
+        long.expires_at_ms(),
+        SESSION_CREATED_MS + 9_000_020,
+        "the idle timeout must be extendable beyond its initial value"
+    );
     let race = merge_pair(&set(&short, dot(3, 1), 30, 5_000), &long, Session::merge);
-    assert_eq!(race.expires_at_ms(), SESSION_CREATED_MS + 5_030, "of two at the same time the later one");
+    assert_eq!(
+        race.expires_at_ms(),
+        SESSION_CREATED_MS + 5_030,
+        "the later of two concurrent changes must win"
+    );
     let longest = set(&long, dot(1, 2), 40, u64::MAX);
     assert_eq!(longest.expires_at_ms(), initial.birth.absolute_deadline_ms);
 }

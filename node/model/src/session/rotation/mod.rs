@@ -20,8 +20,8 @@ pub const GRACE_MS_MAX: u64 = 600_000;
 pub struct Rotation {
     /// The hash of the secret part of the new session ID.
     pub secret: SecretHash,
-    /// The timestamp of the latest rotation without a grace period (such as a login), among this rotation and
-    /// those before it.
+    /// The timestamp of the latest rotation that had no grace period, such as a login. That is either this
+    /// rotation or one that it had seen.
     ///
     /// Concurrent rotations are compared by this field first, so a rotation that has seen a login wins over
     /// all that have not. The value always increases with each login, even if a faulty clock gave an earlier
@@ -130,10 +130,11 @@ impl Register<Rotation> {
         self.write(dot, stamp.hlc, Some(Rotation { secret, cut, grace_ends_ms, replaced }))
     }
 
-    /// Returns the end of a replaced ID's grace period, or `None` if the ID is unknown.
+    /// Returns the time until which a replaced session ID is still accepted, in milliseconds since the Unix
+    /// epoch. Returns `None` if the ID is unknown.
     ///
-    /// A grace period counts only if its rotation had seen the same latest login as the winning rotation.
-    /// Otherwise, an ID from before a login could access the logged-in session.
+    /// A grace period is ignored if the rotation that granted it had not seen the latest login. Otherwise, an
+    /// ID from before the login could access the logged-in session.
     fn grace_period_end_ms(&self, presented: &SecretHash) -> Option<u64> {
         let winner = self.winning_rotation()?;
         // The first ID always existed, so it counts as replaced even after it has dropped off the list.
@@ -159,11 +160,10 @@ impl Register<Rotation> {
     }
 }
 
-/// Returns the value of `Rotation::cut` for a new rotation without a grace period. It is `stamp`, raised
-/// above the `earlier` value if necessary.
+/// Returns `stamp`, increased if necessary so that it is greater than `earlier`.
 ///
-/// A concurrent rotation with a grace period inherits the earlier value, and must not win over the new
-/// rotation.
+/// A rotation without a grace period stores the result in `Rotation::cut`. It must win over concurrent
+/// rotations that still store `earlier`, even if this node's clock is behind.
 fn raise_stamp_above(earlier: Option<Stamp>, stamp: Stamp) -> Stamp {
     match earlier {
         Some(cut) if cut >= stamp => Stamp { hlc: cut.hlc.saturating_add(1), ..stamp },

@@ -12,7 +12,7 @@ fn fragment_contains_only_the_written_attribute() {
     let expected = session_body(&state).attributes["a"].clone();
     let alone = Body { attributes: [("a".into(), expected.clone())].into(), ..Body::default() };
     assert_eq!(again, alone);
-    assert_eq!(expected.writes().len(), 1, "what was seen gives way");
+    assert_eq!(expected.writes().len(), 1, "a write must replace the writes it has observed");
     assert_eq!((expected.writes()[0].dot, expected.value()), (dot(4), Some(&text_value("3"))));
     assert_eq!(session_body(&state).attributes["b"].value(), Some(&text_value("2")));
 }
@@ -61,7 +61,11 @@ fn counter_fragment_contains_only_the_writers_share() {
     assert_eq!((shares[0].origin, shares[0].added, shares[0].subtracted), (origin(1), 5, 3));
     let twice = Changes { add_counters: vec![("n".into(), 1), ("n".into(), 1)], ..Changes::default() };
     let (twice, _) = apply_update(&state, 4, &update_command(twice));
-    assert_eq!(session_body(&twice).counters["n"].value(), 44, "amounts for one name add up");
+    assert_eq!(
+        session_body(&twice).counters["n"].value(),
+        44,
+        "increments of the same counter must be summed"
+    );
     assert_eq!(step_at(Some(&state), 4, 1, &add_to_counter(0)).unwrap().fragment, None);
     let overflow = step_at(Some(&state), 4, 1, &add_to_counter(i64::MAX));
     assert!(

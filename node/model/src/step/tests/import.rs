@@ -96,7 +96,7 @@ fn does_not_merge_sessions_from_different_clusters() {
     assert_eq!(
         session_body(&merged).attributes["a"].value(),
         Some(&text_value("new")),
-        "a dot used again would be lost"
+        "a write after an import must not reuse a dot"
     );
     assert_eq!(merged, written);
 }

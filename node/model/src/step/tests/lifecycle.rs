@@ -24,7 +24,7 @@ fn create_returns_complete_session_as_its_fragment() {
         logout_rule_tag: 0,
     };
     let mut expected = Session::new(birth);
-    let SessionState::Live(body) = &mut expected.root else { panic!("it is live") };
+    let SessionState::Live(body) = &mut expected.root else { panic!("expected a live session") };
     let hlc = START_MS << 16;
     body.attributes.insert("a".into(), Register::default().write(dot(1), hlc, Some(text_value("1"))));
     body.counters.insert("n".into(), Counter::default().add(origin(1), 2).unwrap());
@@ -71,7 +71,7 @@ fn session_expires_exactly_at_its_deadline() {
         assert_eq!(step_at(Some(&state), 2, IDLE_TIMEOUT_MS, &command).unwrap_err(), StepError::Expired);
     }
     let again = step_at(Some(&state), 2, ABSOLUTE_TIMEOUT_MS, &create_command(Changes::default()));
-    assert_eq!(again.unwrap_err(), StepError::Revoked, "an id is never used again");
+    assert_eq!(again.unwrap_err(), StepError::Revoked, "an ID must never be reused");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn idle_timeout_can_change_and_repeats_are_coalesced() {
         (0, IDLE_TIMEOUT_MS),
     ] {
         let (changed, _) = set_idle_timeout(&state, 10, requested_ms);
-        assert_eq!(changed.idle_timeout_ms(), effective_ms, "at least what the limits allow");
+        assert_eq!(changed.idle_timeout_ms(), effective_ms, "the idle timeout must be at least the minimum");
         let is_changed = effective_ms != IDLE_TIMEOUT_MS;
         assert_eq!(changed.expires_at_ms(), START_MS + effective_ms + if is_changed { 10 } else { 0 });
     }
@@ -146,7 +146,7 @@ fn idle_timeout_can_change_and_repeats_are_coalesced() {
         (long.clone(), false)
     );
     assert!(set_idle_timeout(&long, long_ms / TOUCH_WRITE_THRESHOLD_DIVISOR + 1, long_ms).1);
-    assert!(set_idle_timeout(&long, 1, IDLE_TIMEOUT_MS).1, "a shorter one holds at once");
+    assert!(set_idle_timeout(&long, 1, IDLE_TIMEOUT_MS).1, "a shorter idle timeout must apply immediately");
     // A request that keeps the same deadline is not written, unless the last touch is older than the
     // threshold.
     for (after_ms, is_written) in [(50_000, false), (400_000, true)] {

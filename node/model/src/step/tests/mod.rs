@@ -104,8 +104,8 @@ fn new_session() -> Session {
 fn apply_update(state: &Session, seq: u64, command: &Command) -> (Session, Body) {
     let output = step_at(Some(state), seq, 1, command).unwrap();
     assert_eq!(output.reply, Reply::Updated);
-    let fragment = output.fragment.expect("something changed");
-    assert!(!fragment.complete, "an update cannot stand for the session");
+    let fragment = output.fragment.expect("the update must produce a fragment");
+    assert!(!fragment.complete, "an update fragment must not be marked complete");
     assert_eq!(fragment.birth, state.birth);
     let mut copy = state.clone();
     copy.merge(fragment.clone());

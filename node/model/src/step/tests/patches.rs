@@ -11,7 +11,7 @@ use crate::session::{DecodeLimits, SessionView};
 fn apply_patch_both_ways(patch: &Patch, record: &Bytes) -> Bytes {
     let before = record.to_vec();
     let copied = patch.apply(record.clone());
-    assert_eq!(*record, before, "a reader keeps the record as it was");
+    assert_eq!(*record, before, "a reader's copy of the record must not change");
     assert_eq!(patch.apply(before.into()), copied);
     assert_eq!(patch.patched_len(record), copied.len());
     copied
@@ -89,7 +89,7 @@ fn attribute_overwrite_is_patched_on_writer_and_replicas() {
     let unread = SkippedCounts::default();
     let ctx = StepContext { dot: dot(3), stamp: stamp(now_ms), now_ms, shown, limits, unread };
     let Some(OverwriteOutcome::Patch(patch)) = try_patch_update(&record, &update, &ctx) else {
-        panic!("no patch")
+        panic!("expected a patch")
     };
     let fragment = Bytes::copy_from_slice(patch.encoded_fragment());
     let merge =

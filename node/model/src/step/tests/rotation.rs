@@ -142,7 +142,7 @@ fn marks_replay_only_for_replaced_id_and_once_per_minute() {
     let marked = step_with_id(&state, SecretHash::ORIGINAL_ID, 3, GRACE_MS, &Command::MarkReplay).unwrap();
     let fragment = marked.fragment.unwrap();
     assert_eq!(fragment.body().unwrap().replays.attempts().len(), 1);
-    assert_eq!(fragment.body().unwrap().last_seen_ms, 0, "it keeps nothing alive");
+    assert_eq!(fragment.body().unwrap().last_seen_ms, 0, "a replay must not extend the session");
     let soon =
         step_with_id(&marked.state, SecretHash::ORIGINAL_ID, 4, GRACE_MS + 59_999, &Command::MarkReplay)
             .unwrap();

@@ -1,5 +1,6 @@
 //! Extracts the user name from the output of Java's `ObjectOutputStream`, which Spring Session uses for its
-//! attributes. The constants come from `java.io.ObjectStreamConstants`.
+//! attributes. The constants come from `java.io.ObjectStreamConstants`, where type codes have the prefix
+//! `TC_`, and class flags have the prefix `SC_`.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
@@ -47,8 +48,8 @@ enum JavaValue {
 enum StreamObject<'a> {
     Text(&'a [u8]),
     Class(Rc<ClassDescriptor<'a>>),
-    /// An instance of a Java class. `custom_values` contains the values that the class's `writeObject` method
-    /// wrote after the fields. For a map, these are alternating keys and values.
+    /// An instance of a Java class. `custom_serialized_values` contains the values that the class's
+    /// `writeObject` method wrote after the fields. For a map, these are alternating keys and values.
     Instance {
         fields: Vec<(&'a [u8], JavaValue)>,
         custom_values: Vec<JavaValue>,
@@ -60,7 +61,7 @@ enum StreamObject<'a> {
 struct ClassDescriptor<'a> {
     name: &'a [u8],
     flags: u8,
-    /// The type code and the name of each field.
+    /// The Java type code (such as `I` for `int`) and the name of each field of the class.
     fields: Vec<(u8, &'a [u8])>,
     superclass: Option<Rc<Self>>,
 }
@@ -175,8 +176,8 @@ impl<'a> StreamParser<'a> {
         Some(StreamObject::Instance { fields, custom_values })
     }
 
-    /// Reads the extra data that a class's `writeObject` method wrote, up to its end marker
-    /// `TC_ENDBLOCKDATA`. Appends the objects to `values`, and skips raw bytes.
+    /// Reads the extra data that a Java class's `writeObject` method wrote, up to and including
+    /// `TYPE_CODE_END_BLOCK_DATA`. Appends the objects in that data to `values`, and skips its raw bytes.
     fn read_custom_values(&mut self, values: &mut Vec<JavaValue>, depth_left: usize) -> Option<()> {
         loop {
             match *self.remaining_input.first()? {

@@ -18,18 +18,20 @@ use super::json::may_be_json;
 /// The field that contains the user name if a session stores the user as an object, such as Spring Security's
 /// `User`.
 const USERNAME_FIELD: &str = "username";
-/// The field of a Spring Security OAuth or OpenID Connect user that contains the user's attribute map. The
-/// field `OAUTH_NAME_KEY_FIELD` says which of those attributes is the user name.
+/// The name of the field in which a Spring Security OAuth or OpenID Connect user object stores its attribute
+/// map. One entry of that map is the user name. The field named by `OAUTH_USERNAME_ATTRIBUTE_KEY_FIELD`
+/// contains that entry's key.
 const OAUTH_ATTRIBUTES_FIELD: &str = "attributes";
 const OAUTH_NAME_KEY_FIELD: &str = "nameAttributeKey";
-/// The field that contains the name of a Spring Security SAML 2 user. It is used only if the object also has
-/// `SAML_SESSION_INDEXES_FIELD`, because in other objects `name` may not identify a user uniquely.
+/// The name of the field in which a Spring Security SAML 2 user object stores the user name. It is read only
+/// from SAML user objects, which are recognized by their `sessionIndexes` field. In other objects, `name` may
+/// not identify a user uniquely.
 const SAML_NAME_FIELD: &str = "name";
 const SAML_SESSION_INDEXES_FIELD: &str = "sessionIndexes";
 
-/// Extracts the user name from the value of a hash field. If `path` is empty and the value is not a
-/// serialized Java object, the whole value is the name. Otherwise, the value is parsed by
-/// [`extract_principal_from_value`].
+/// Extracts the logged-in user's name from the value of a Redis hash field. `path` lists the nested field
+/// names that lead to the user name within the value. If `path` is empty, the whole value is the user name,
+/// unless the value is a serialized Java object.
 pub(super) fn extract_principal_from_hash_field(bytes: &[u8], path: &[String]) -> Option<String> {
     if path.is_empty() && !bytes.starts_with(java::STREAM_HEADER) {
         String::from_utf8(bytes.into()).ok()

@@ -45,7 +45,11 @@ fn extracts_user_and_rejects_truncated_values() {
         assert_eq!(extract_user(location, value).as_deref(), Some(name));
         assert!((1..value.len()).all(|bytes| extract_user(location, &value[..bytes]).is_none()), "{name}");
     }
-    assert_eq!(extract_user(SPRING, b"").as_deref(), Some(""), "the attribute was removed");
+    assert_eq!(
+        extract_user(SPRING, b"").as_deref(),
+        Some(""),
+        "a removed attribute must yield an empty user"
+    );
 }
 
 #[test]

@@ -1,6 +1,7 @@
-//! Finds large key families that look like sessions but have no logout rule.
+//! Finds common key prefixes whose keys look like sessions, but have no logout rule to protect them against
+//! stale writes.
 //!
-//! A *key family* is a set of keys that consist of the same prefix and one generated ID. Only prefixes are
+//! The keys that consist of the same prefix and one generated ID form a *key family*. Only prefixes are
 //! stored, and never any part of an ID.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
@@ -10,16 +11,17 @@ use std::collections::BTreeMap;
 
 use super::id_format::{contains_subslice, is_base64url, is_uuid};
 
-/// The maximum number of key families that are counted at the same time. A key family is a group of keys with
-/// the same prefix, each followed by a generated ID.
+/// The maximum number of distinct key prefixes that are counted at the same time.
 const TRACKED_KEY_FAMILIES_MAX: usize = 64;
-/// The maximum number of key prefixes that the metrics report as probable sessions without a logout rule.
+/// The maximum number of key prefixes that appear in the metric for unprotected sessions. That metric lists
+/// prefixes whose keys look like sessions, but which a stale write could bring back after a logout.
 const REPORTED_KEY_FAMILIES_MAX: usize = 8;
 /// The minimum number of keys that must have been created with a prefix before the metrics report that
 /// prefix.
 const KEYS_PER_REPORTED_FAMILY_MIN: u64 = 100;
-/// A key prefix is reported only if it accounts for at least one in this many counted keys. This filters out
-/// false prefixes, which arise when the start of a random ID happens to look like a word.
+/// The divisor that sets a prefix's minimum share of keys: a prefix is reported only if it has at least
+/// 1/1,000 of all counted keys. This filters out false prefixes, which arise when the start of a random ID
+/// happens to look like a word.
 const REPORT_THRESHOLD_ONE_IN_N_KEYS: u64 = 1000;
 const KEY_PREFIX_LEN_MAX: usize = 64;
 const GENERATED_ID_LEN_MIN: usize = 16;
@@ -37,8 +39,8 @@ pub(crate) struct KeyFamilyCounter {
 }
 
 impl KeyFamilyCounter {
-    /// Counts a newly created key under its prefix, if its name looks like that of a session. The caller
-    /// passes only keys that no logout rule protects against stale writes.
+    /// Increments the count for the prefix of a newly created key, if the key's name looks like a session
+    /// key. The caller passes only unprotected keys, which a stale write could bring back after a logout.
     pub(crate) fn record_created_key(&mut self, name: &[u8]) {
         let Some(prefix) = prefix_of_session_like_key(name) else { return };
         self.total_key_count += 1;
@@ -69,8 +71,9 @@ impl KeyFamilyCounter {
     }
 }
 
-/// Returns the prefix before the key's ID, if the key looks like a session. Such a key ends with a generated
-/// ID, contains no other ID, and has no word that suggests another use.
+/// Returns the part of a key name that precedes its generated ID, or `None` if the name does not look like a
+/// session key. A session key ends with a generated ID, contains no other ID, and has no word such as `lock`
+/// that suggests another use.
 fn prefix_of_session_like_key(name: &[u8]) -> Option<&str> {
     if name.len() > KEY_PREFIX_LEN_MAX + GENERATED_ID_LEN_MAX {
         return None;
@@ -95,7 +98,7 @@ fn has_non_session_word(prefix: &[u8], id: &[u8]) -> bool {
     has_lock_suffix || NON_SESSION_WORDS.iter().any(|word| contains_subslice(lowercase, word))
 }
 
-/// Removes leading words, such as `_oauth2_proxy-`, from part of a key name, which leaves the generated ID.
+/// Returns the generated ID in a segment of a key name, by removing leading words such as `_oauth2_proxy-`.
 /// Simply splitting at `_` and `-` would not work, because IDs can contain those characters too.
 fn strip_leading_words(mut segment: &[u8]) -> &[u8] {
     while !is_uuid(segment) {

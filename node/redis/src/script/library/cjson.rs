@@ -17,8 +17,8 @@ use crate::script::values::as_number;
 /// decoding.
 const JSON_NESTING_DEPTH_MAX: usize = 127;
 const SIGNIFICANT_DIGITS: usize = 14;
-/// The length up to which `cjson.encode` accepts an array with any number of missing elements. In a longer
-/// array, at least half of the elements must be present.
+/// The maximum length of an array that `cjson.encode` accepts however sparse it is. A longer array is
+/// rejected if more than half of its elements are nil.
 const SPARSE_ARRAY_LEN_MAX: usize = 10;
 
 pub(super) fn create_cjson_library(lua: &Lua) -> mlua::Result<Table> {

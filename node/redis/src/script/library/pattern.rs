@@ -260,9 +260,9 @@ impl<'a> PatternMatcher<'a> {
         Ok(None)
     }
 
-    /// Matches Lua's frontier pattern `%f[set]`, which requires that the byte at `text_index` is in the set
-    /// and the previous byte is not. Positions outside the text count as zero bytes. On a match, returns the
-    /// pattern index after the set.
+    /// Matches Lua's `%f[set]` pattern, which matches the boundary at which the text enters a character set.
+    /// The byte at `text_index` must be in the set, and the previous byte must not. Bytes outside the text
+    /// are treated as `\0`. On a match, returns the index in the pattern that follows `[set]`.
     fn match_frontier(&mut self, text_index: usize, pattern_index: usize) -> MatchResult {
         let set = self.parse_character_class(pattern_index)?;
         let is_in_set = |byte: Option<&u8>| is_in_character_class(set, byte.copied().unwrap_or(0));

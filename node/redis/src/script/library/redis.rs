@@ -74,8 +74,8 @@ fn build_reply_table(
     }
 }
 
-/// Formats `message` as a Redis error, which must start with an error code. As in Redis, if `message` has
-/// several words, its first word is used as the code. A single word gets the prefix `ERR`.
+/// Ensures that `message` starts with a Redis error code. As in Redis, a single-word message gets the prefix
+/// `ERR`. In a longer message, the first word is assumed to be the code already.
 fn with_error_code(message: &str) -> String {
     let message = message.strip_prefix('-').unwrap_or(message);
     let (code, text) = message.split_once(' ').unwrap_or(("ERR", message));

@@ -148,9 +148,11 @@ struct PatternMatch<'a> {
 }
 
 impl PatternMatch<'_> {
-    /// Returns the capture with the given zero-based `index`. The inner result is `Ok` with the captured
-    /// text, or `Err` with the one-based position for Lua's position capture `()`. If the pattern has no
-    /// captures, index 0 returns the whole match.
+    /// Returns the capture with the given zero-based `index`. If the pattern has no captures, index 0 returns
+    /// the whole match.
+    ///
+    /// The inner result is normally `Ok` with the captured text. Lua's empty capture `()` captures a position
+    /// instead of text. That one-based position is returned as the inner `Err`, which is not a failure.
     fn capture_at(&self, index: usize) -> mlua::Result<Result<&[u8], usize>> {
         match self.captures.get(index) {
             Some(Capture::Text(range)) => Ok(Ok(&self.text[range.clone()])),

@@ -33,8 +33,9 @@ enum FieldKind {
     UnsignedInteger,
     Float,
     Padding,
-    /// A fixed-size string, which is the format option `c`. A size of 0 is special: `struct.pack` writes the
-    /// whole string, and `struct.unpack` uses the previously unpacked value as the length.
+    /// A fixed-size string, which a format string specifies as `c` followed by the size. With size 0,
+    /// `struct.pack` writes the whole string, and `struct.unpack` takes the length from the value that it
+    /// unpacked just before.
     FixedString,
     NulTerminatedString,
 }

@@ -68,8 +68,8 @@ pub(super) struct ClockMonitor {
     /// The local wall clock minus the monotonic clock at startup, in milliseconds. It is the baseline for
     /// detecting clock jumps until a majority of nodes has agreed on the time.
     startup_wall_minus_monotonic_ms: i64,
-    /// The wall-clock time on which a majority of nodes last agreed, minus the local monotonic clock, in
-    /// milliseconds. `None` if there has been no agreement.
+    /// The offset from the local monotonic clock to the wall-clock time on which a majority of nodes last
+    /// agreed, in milliseconds. `None` if there has been no agreement.
     agreed_wall_minus_monotonic_ms: Option<i64>,
     /// The monotonic time at which a skewed local clock came back within the skew limit. `None` unless the
     /// clock is within the limit but not yet trusted again.
@@ -103,7 +103,7 @@ impl ClockMonitor {
         }
     }
 
-    /// Returns the most recent verdict on whether the local clock can be trusted.
+    /// Returns the result of the most recent clock skew check.
     pub(super) fn verdict(&self) -> ClockVerdict {
         self.verdict
     }
@@ -132,9 +132,9 @@ impl ClockMonitor {
         self.peer_clock_estimates.retain(|peer, _| is_peer(*peer));
     }
 
-    /// Checks whether the local clock can be trusted, and returns the new verdict if it has changed. If
-    /// `is_only_node` is `true`, there are no peers to compare with, so the time that earlier peers agreed on
-    /// is discarded.
+    /// Checks whether the local clock can be trusted, and returns the new status if it has changed.
+    /// `is_only_node` means that the cluster has no other nodes. The time that former peers agreed on is then
+    /// discarded.
     pub(super) fn evaluate_local_clock(&mut self, now: Now, is_only_node: bool) -> Option<ClockVerdict> {
         self.peer_clock_estimates.retain(|_, estimate| {
             now.monotonic.saturating_sub(estimate.measured_at) <= self.peer_estimate_ttl
@@ -191,11 +191,11 @@ impl ClockMonitor {
         Some(MedianClock { ahead_of_local_clock_ms, is_backed_by_majority, largest_peer_offset_ms })
     }
 
-    /// Checks the local clock when no majority of nodes agrees on the time. The baseline is the last agreed
-    /// time or, failing that, the local time at startup.
+    /// Checks whether the local clock can be trusted while no majority of nodes agrees on the time. It
+    /// compares the clock with the time that was last agreed, or else with the time at startup, plus the
+    /// monotonic time elapsed since.
     ///
-    /// `disputed_ms` is the offset of the peer clock that differs most, or `None` if no peer has reported its
-    /// clock.
+    /// `largest_peer_offset_ms` is `None` if no peer has reported its clock.
     fn verdict_without_majority(&self, disputed_ms: Option<i64>, now: Now) -> ClockVerdict {
         let expected_ms = self.agreed_wall_minus_monotonic_ms.unwrap_or(self.startup_wall_minus_monotonic_ms);
         let drift_ms = now.wall_minus_monotonic_ms().saturating_sub(expected_ms);
@@ -223,8 +223,8 @@ impl ClockMonitor {
     }
 
     /// Returns the clock skew limit that currently applies, in milliseconds. To prevent flapping, the limit
-    /// is 25% tighter for a clock that is marked as skewed, until it has stayed within the normal limit for
-    /// `SKEW_RECOVERY_PERIOD`.
+    /// is 25% lower while the clock is marked as skewed. The normal limit applies again once the clock has
+    /// stayed within it for `SKEW_RECOVERY_PERIOD`.
     fn effective_skew_limit_ms(&self, now: Duration) -> u64 {
         let has_passed_probation = self
             .back_within_skew_limit_since

@@ -69,7 +69,7 @@ fn trusts_median_of_all_clocks() {
     assert_eq!(state(-6 * HOUR_MS, &[0, 0]), ClockState::Off);
     assert_eq!(state(480, &[0, 0, 0]), ClockState::Agreed);
     assert_eq!(state(520, &[0, 0, 0]), ClockState::Off);
-    assert_eq!(state(6 * HOUR_MS, &[0, 0, 0, 6 * HOUR_MS]), ClockState::Off, "the majority wins");
+    assert_eq!(state(6 * HOUR_MS, &[0, 0, 0, 6 * HOUR_MS]), ClockState::Off, "the majority's time must win");
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn no_clock_is_marked_skewed_without_majority() {
     assert_eq!(
         TestNode::new(0).receive_heartbeats(&[0, HOUR_MS, HOUR_MS]).state,
         ClockState::Disputed,
-        "two against two"
+        "a two-against-two tie must be disputed"
     );
     assert_eq!(TestNode::new(0).evaluate().state, ClockState::Unheard);
 }
@@ -102,7 +102,7 @@ fn distrusts_median_when_all_clocks_differ() {
     assert_eq!(
         starts.receive_heartbeats(&[behind_ms, ahead_ms]).state,
         ClockState::Waiting,
-        "each may be right"
+        "a starting node must wait if all clocks differ"
     );
     assert_eq!(starts.receive_heartbeats(&[behind_ms, behind_ms]).state, ClockState::Off);
 }
@@ -136,12 +136,12 @@ fn isolated_node_uses_last_agreed_time() {
     good.receive_heartbeats(&[0, 0]);
     assert_eq!(good.isolate().state, ClockState::Agreed);
     good.offset_ms = HOUR_MS;
-    assert_eq!(good.evaluate().state, ClockState::Off, "its own jump");
+    assert_eq!(good.evaluate().state, ClockState::Off, "an isolated node must detect its own clock jump");
     let mut bad = TestNode::new(HOUR_MS);
     bad.receive_heartbeats(&[0, 0]);
     assert_eq!(bad.isolate().state, ClockState::Off);
     bad.offset_ms = 0;
-    assert_eq!(bad.evaluate().state, ClockState::Agreed, "an operator has put it right");
+    assert_eq!(bad.evaluate().state, ClockState::Agreed, "a corrected clock must be accepted again");
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn ignores_expired_peer_estimates() {
         assert_eq!(
             node.receive_heartbeats(&[HOUR_MS]).state,
             ClockState::Agreed,
-            "two heard a moment ago agree"
+            "recent estimates from two agreeing peers must still count"
         );
     }
     assert_eq!(node.receive_heartbeats(&[HOUR_MS]).state, ClockState::Disputed);
@@ -210,10 +210,10 @@ fn starting_node_waits_for_clock_majority_until_timeout() {
     assert_eq!(
         start(HOUR_MS).receive_heartbeats(&[0]).state,
         ClockState::Waiting,
-        "which of the two is wrong?"
+        "a single disagreeing peer must not decide the verdict"
     );
     assert_eq!(start(HOUR_MS).receive_heartbeats(&[0, 0]).state, ClockState::Off);
-    assert_eq!(start(HOUR_MS).isolate().state, ClockState::Unheard, "nobody is there");
+    assert_eq!(start(HOUR_MS).isolate().state, ClockState::Unheard, "a node without peers must be `Unheard`");
     let mut alone = start(0);
     assert_eq!(
         alone.monitor.evaluate_local_clock(alone.now(), true).map(|verdict| verdict.state),
@@ -229,14 +229,22 @@ fn clock_behind_disk_timestamp_waits_for_majority() {
     };
     let mut behind = start(-HOUR_MS);
     assert_eq!(behind.isolate().state, ClockState::Waiting);
-    assert_eq!(behind.receive_heartbeats(&[0]).state, ClockState::Waiting, "which of the two is wrong?");
+    assert_eq!(
+        behind.receive_heartbeats(&[0]).state,
+        ClockState::Waiting,
+        "a single disagreeing peer must not decide the verdict"
+    );
     assert_eq!(
         behind.receive_heartbeats(&[-HOUR_MS, -HOUR_MS]).state,
         ClockState::Agreed,
-        "what the disk names was ahead"
+        "a majority must override the timestamp on disk"
     );
     assert_eq!(start(-HOUR_MS).receive_heartbeats(&[0, 0]).state, ClockState::Off);
-    assert_eq!(start(-10_400).isolate().state, ClockState::Unheard, "it may differ so much");
+    assert_eq!(
+        start(-10_400).isolate().state,
+        ClockState::Unheard,
+        "a difference within the tolerance must be accepted"
+    );
     let mut alone = start(-HOUR_MS);
     assert_eq!(
         alone.monitor.evaluate_local_clock(alone.now(), true).map(|verdict| verdict.state),
@@ -254,7 +262,7 @@ fn clock_jump_before_first_heartbeat_waits_for_majority() {
         assert_eq!(
             node.monitor.verdict().expected_ms,
             Some(TRUE_START_MS),
-            "the next call is checked against it"
+            "the verdict must keep the time expected before the jump"
         );
         node.offset_ms -= jump_ms;
         assert_eq!(node.isolate().state, ClockState::Unheard);
@@ -262,7 +270,7 @@ fn clock_jump_before_first_heartbeat_waits_for_majority() {
         assert_eq!(
             node.receive_heartbeats(&[jump_ms, jump_ms]).state,
             ClockState::Agreed,
-            "it was set right"
+            "a jump that the majority confirms must be accepted"
         );
     }
 }

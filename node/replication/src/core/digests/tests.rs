@@ -40,7 +40,7 @@ fn repairs_unlogged_changes_then_stops_transferring() {
         |net: &TestCluster| net.nodes.values().map(|node| node.core.differing_partition_count()).max();
     net.run_until("seen", ONE_MINUTE, |net| differing(net) == Some(1));
     net.run_until("repaired", ONE_MINUTE, all_digests_match);
-    net.run_until("seen to be equal", ONE_MINUTE, |net| differing(net) == Some(0));
+    net.run_until("no partition digests differ", ONE_MINUTE, |net| differing(net) == Some(0));
     let transfers_before = transfer_count(&net);
     assert!(
         net.nodes
@@ -49,7 +49,7 @@ fn repairs_unlogged_changes_then_stops_transferring() {
             .all(|(_, partition)| *partition == Partition(1))
     );
     net.run_for(ONE_MINUTE * 10);
-    assert_eq!(transfer_count(&net), transfers_before, "nothing differs any more");
+    assert_eq!(transfer_count(&net), transfers_before, "no transfer must start once the digests match");
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn mismatches_with_disconnected_peer_are_not_counted() {
         net.nodes.get_mut(&2).unwrap().engine.add_unlogged_change(Partition(partition), 3);
     }
     let differing = |net: &TestCluster| net.nodes[&1].core.differing_partition_count();
-    net.run_until("all are seen", ONE_MINUTE, |net| differing(net) == 4);
+    net.run_until("all four mismatches are detected", ONE_MINUTE, |net| differing(net) == 4);
     net.disconnect(1, 2);
     net.run_for(ONE_MINUTE);
     assert_eq!(differing(&net), 0);
@@ -103,6 +103,6 @@ fn ineffective_repairs_back_off_exponentially() {
         net.run_for(ONE_MINUTE * 20);
         spent.push(net.nodes[&2].received_transfers.len() - before);
     }
-    assert!(spent[0] >= 2, "it is tried again: {spent:?}");
-    assert!(spent[0] <= 12 && spent[2] <= 1, "but ever more seldom: {spent:?}");
+    assert!(spent[0] >= 2, "the repair must be retried: {spent:?}");
+    assert!(spent[0] <= 12 && spent[2] <= 1, "repair retries must back off: {spent:?}");
 }

@@ -47,7 +47,7 @@ fn skips_lost_entry_after_writer_is_removed() {
     for first_to in 2..=4 {
         let mut net = cluster_with_lost_entry(first_to);
         run_without_writer(&mut net, TIMEOUT);
-        assert_eq!(contiguous_seq(&net, 2), 1, "the writer is a member, and may still hold it");
+        assert_eq!(contiguous_seq(&net, 2), 1, "the gap must not be skipped while the writer is a member");
         for node in 2..=4 {
             net.notify_removed(node, 1);
         }

@@ -76,8 +76,9 @@ impl ReplicationCore {
             .collect()
     }
 
-    /// Returns this node's version vectors for the partitions in `peer_vectors`. These include partitions
-    /// that have moved away from the peer, so that it can tell which entries it must still hand over.
+    /// Returns the local version vectors with which to reply to `peer_vectors`. The reply also covers
+    /// partitions that have moved away from the peer, so that the peer can tell which entries it must still
+    /// hand over.
     pub(super) fn vectors_for_handover_reply(
         &self,
         from: ReplicaId,
@@ -151,9 +152,9 @@ impl ReplicationCore {
         }
     }
 
-    /// Handles the final check of the partitions that have moved, and deletes those whose records another
-    /// replica has in full. Keeps a partition if it was assigned back to this node during the check, or if a
-    /// replica's confirmation no longer applies.
+    /// Handles the final record comparison for partitions that have moved away from this node. Deletes each
+    /// partition that another replica has in full. Keeps a partition if it was assigned back to this node in
+    /// the meantime, or if a replica is no longer known to have its log entries.
     pub(super) fn on_records_compared(
         &mut self,
         compared: Vec<(Partition, RecordComparison)>,

@@ -39,7 +39,11 @@ fn releases_handed_over_partition_after_delay() {
     let mut net = cluster_before_handover(1);
     apply_layout_to_all(&mut net, &layout(1, &[&[1, 2, 3]]).with_next_layout(layout_without_node_3()));
     net.run_for(RELEASE_DELAY * 3);
-    assert_eq!(net.nodes[&3].released_partitions, [], "it still serves");
+    assert_eq!(
+        net.nodes[&3].released_partitions,
+        [],
+        "a partition that is still served must not be released"
+    );
     apply_layout_to_all(&mut net, &layout_without_node_3());
     assert_eq!(handover_progress(&net, 3).partitions, 1);
     net.run_for(RELEASE_DELAY / 2);

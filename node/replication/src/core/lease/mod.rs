@@ -56,8 +56,8 @@ const CLAIM_DROPPING_PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 /// How long a node may fail to get a usable read lease from another node of its region before it stops
 /// committing Redis writes.
 const LEASE_ACQUISITION_TIMEOUT: Duration = Duration::from_millis(400);
-/// The maximum number of lease grants from one node that can wait for their required writes to arrive.
-/// Further grants are merged into the newest one.
+/// The maximum number of leases from one node that are queued until the writes that they require arrive.
+/// Further leases are merged into the newest queued one.
 const PENDING_GRANTS_PER_NEIGHBOR_MAX: usize = 4;
 
 /// Asks another node of the region for a lease, which permits the sender to serve Redis reads from its own
@@ -66,11 +66,11 @@ const PENDING_GRANTS_PER_NEIGHBOR_MAX: usize = 4;
 pub struct LeaseRequest {
     /// The send time on the sender's monotonic clock, in microseconds.
     pub sent_at_us: u64,
-    /// The ID of the sender's claim to own partitions, which means to commit their Redis writes. 0 if the
-    /// sender has no claim.
+    /// The ID of the sender's claim to be a partition owner, that is, the replica that commits a partition's
+    /// Redis writes. 0 if the sender has no claim.
     pub ownership_claim_id: u64,
-    /// The sender's version vectors for the partitions in which it still lacks writes that an earlier lease
-    /// grant required.
+    /// The sender's version vectors for the partitions in which it is waiting for writes. The sender needs
+    /// those writes before it can use a lease that it was granted earlier.
     pub vectors_of_lagging_partitions: PartitionVectors,
 }
 
@@ -83,14 +83,14 @@ pub struct LeaseGrant {
     /// Whether the granting node is unable to open connections to the requester. If so, it cannot forward
     /// Redis writes there, so the requester must not own partitions.
     pub cannot_dial_requester: bool,
-    /// Whether the lease is granted. It is denied if the requester is so far behind that the granting node's
-    /// writes no longer wait for it.
+    /// Whether the lease is granted. A lease is denied to a requester that lags far behind in replication,
+    /// because writes would have to wait for it.
     pub is_granted: bool,
-    /// The ID of the requester's claim to own partitions, as the granting node knew it before this request. 0
-    /// if it knew of no claim.
+    /// Acknowledges the requester's claim to commit Redis writes. It is the claim ID that the granting node
+    /// knew before this request, or 0 if it knew of none.
     pub accepted_requester_claim_id: u64,
-    /// The ID of the granting node's claim to own partitions, which means to commit their Redis writes. 0 if
-    /// it has no claim.
+    /// The ID of the granting node's claim to be a partition owner, that is, the replica that commits a
+    /// partition's Redis writes. 0 if it has no claim.
     pub grantor_claim_id: u64,
     /// The version of the layout (assignment of partitions to nodes) that the granting node currently uses
     /// for reads.
@@ -125,16 +125,16 @@ pub struct LeaseState {
 pub(super) struct LeaseTracker {
     neighbors: BTreeMap<ReplicaId, NeighborLeaseState>,
     is_serving_requests: bool,
-    /// The ID of this node's current claim to own partitions, which means to commit their Redis writes. 0 if
-    /// it has no claim.
+    /// The ID of this node's claim to be a partition owner, that is, the replica that commits a partition's
+    /// Redis writes. 0 if it has no claim.
     ownership_claim_id: u64,
     last_issued_claim_id: u64,
     renew_leases_until: Duration,
     next_renewal_at: Duration,
     /// The monotonic time at which this process started, or last resumed after being suspended.
     started_or_resumed_at: Duration,
-    /// The monotonic time by which all leases expire that this node granted before it restarted, or before
-    /// the region's partitions were reassigned.
+    /// The monotonic time by which all leases that this node no longer tracks have expired. It granted those
+    /// leases before it restarted, or before the region's partitions were reassigned.
     untracked_leases_expire_at: Duration,
 }
 
@@ -150,9 +150,11 @@ struct NeighborLeaseState {
     ownership_claim_id: Option<u64>,
     /// The monotonic time at which this node last granted the neighboring node a read lease.
     last_granted_at: Option<Duration>,
-    /// The writes that this node's earlier lease grants on this link have required. Later grants omit them.
+    /// The writes that this node has already required the neighboring node to have, in the leases that it
+    /// granted on this link. Later leases list only newer writes.
     writes_listed_in_sent_grants: PartitionVectors,
-    /// The newest lease from the neighboring node whose required writes have all arrived.
+    /// The newest read lease from the neighboring node that has taken effect. A lease takes effect once this
+    /// node has the writes that the lease lists.
     active_lease: Option<ReceivedGrant>,
     /// The received lease grants that are not yet in effect, oldest first, each with the writes that must
     /// arrive before it takes effect.
@@ -160,8 +162,8 @@ struct NeighborLeaseState {
     /// The monotonic time at which this node sent its oldest unanswered lease request to the neighboring
     /// node.
     request_unanswered_since: Option<Duration>,
-    /// The monotonic time since which the neighboring node has responded to lease requests without any
-    /// response resulting in a valid lease.
+    /// The monotonic time since which the neighboring node's responses to lease requests have not produced a
+    /// usable lease. `None` once a lease takes effect.
     grants_unusable_since: Option<Duration>,
 }
 
@@ -363,8 +365,9 @@ impl ReplicationCore {
         }
     }
 
-    /// Updates this node's claim to commit Redis writes. Withdraws the claim if the node cannot commit them.
-    /// Makes a new claim once it can, and has read leases from the other nodes of its region.
+    /// Claims or gives up the right to commit Redis writes. This node gives up its claim if it is unable to
+    /// commit writes. It makes a new claim once it is able to, and has read leases from the other nodes of
+    /// its region.
     pub(super) fn update_ownership_claim(&mut self, context: &mut EventContext<'_>) {
         let is_behind = |neighbor: &NeighborLeaseState| {
             let is_long = |since| context.now.saturating_sub(since) > LEASE_ACQUISITION_TIMEOUT;
@@ -458,8 +461,8 @@ impl ReplicationCore {
         context.send_message(to, Message::LeaseGrant(grant));
     }
 
-    /// Immediately sends node `to` the writes that it lacks from failed nodes of this region. Gossip would
-    /// take seconds, during which that node could not serve reads.
+    /// Immediately sends node `to` the writes that it lacks and that were made by failed nodes of this
+    /// region. Waiting for gossip would take seconds, during which `to` could not serve reads.
     fn send_writes_of_failed_nodes(
         &mut self,
         to: ReplicaId,
@@ -540,7 +543,8 @@ impl ReplicationCore {
         self.activate_pending_grants(context);
     }
 
-    /// Puts received leases into effect once all writes that they require have arrived.
+    /// Activates the leases that this node has received, once it has all the writes that each lease lists as
+    /// a precondition.
     pub(super) fn activate_pending_grants(&mut self, context: &mut EventContext<'_>) {
         let me = self.topology.local_origin().replica;
         let is_lacking = |partition: &Partition, listed: &mut VersionVector| {
@@ -575,8 +579,9 @@ impl ReplicationCore {
 }
 
 impl NeighborLeaseState {
-    /// Records the neighboring node's claim to commit Redis writes. The claim takes effect immediately, and
-    /// overrides any withdrawal in a pending lease grant. Ignores a `claim` of 0, which means no claim.
+    /// Records that the neighboring node claims the right to commit Redis writes. The claim takes effect
+    /// immediately, even if a queued lease reports that the node had given up its claim. Does nothing if
+    /// `claim` is 0, which means no claim.
     fn record_ownership_claim(&mut self, claim: u64) {
         if claim != 0 {
             self.ownership_claim_id = Some(claim);

@@ -83,7 +83,7 @@ fn reordering_replicas_invalidates_leases() {
     for _ in 0..100 {
         run_with_leases_for(&mut net, Duration::from_millis(10));
         let may_write = |node: u16| net.now < net.nodes[&node].core.lease_state().may_write_until;
-        assert!(!(may_write(1) && may_write(2)), "each node is the owner in its own layout");
+        assert!(!(may_write(1) && may_write(2)), "the two nodes must not both be allowed to write");
     }
 }
 

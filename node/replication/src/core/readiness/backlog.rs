@@ -29,7 +29,8 @@ pub(super) struct CatchUpTarget {
 pub(super) struct CatchUpBacklog {
     pub(super) oldest_target: CatchUpTarget,
     next_target: Option<CatchUpTarget>,
-    /// The number of entries in `oldest_target` that were missing at the last progress check.
+    /// The number of log entries that this node still needed to reach `oldest_target`, as of the last
+    /// progress check.
     missing_count_at_last_check: u64,
     time_without_progress: Duration,
 }
@@ -61,8 +62,9 @@ impl CatchUpBacklog {
             || self.next_target.as_ref().is_some_and(|newer| newer.blocks_recovery)
     }
 
-    /// Drops the targets whose entries have all arrived, and returns whether any target remains. This runs
-    /// after every batch, so it saves time by stopping at the first partition that still lacks entries.
+    /// Drops the snapshots of the peer's version vectors that this node has caught up with, and returns
+    /// whether any remains. This runs after every batch, so it saves time by stopping at the first partition
+    /// that still lacks entries.
     pub(super) fn drop_reached_targets(&mut self, local_state: &dyn LocalState) -> bool {
         loop {
             while let Some(first) = self.oldest_target.vectors.first_entry() {
@@ -87,8 +89,8 @@ impl CatchUpBacklog {
         counts.fold(0, u64::saturating_add)
     }
 
-    /// Updates and returns how long none of the oldest missing entries has arrived. Adds `elapsed` if no
-    /// entry has arrived since the last call, and resets the time to zero otherwise.
+    /// Returns how long catch-up has made no progress. Resets that time to zero if a missing entry has
+    /// arrived since the last call, and otherwise adds `elapsed` to it.
     pub(super) fn update_stall_time(&mut self, local_state: &dyn LocalState, elapsed: Duration) -> Duration {
         let missing = self.count_missing_entries(local_state);
         let has_advanced = missing < std::mem::replace(&mut self.missing_count_at_last_check, missing);

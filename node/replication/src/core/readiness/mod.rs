@@ -37,8 +37,8 @@ use crate::vectors::PartitionVectors;
 /// its region.
 pub(super) const SERVING_LAG_MAX: Duration = Duration::from_secs(1);
 
-/// How long this node waits for missing log entries while none of them arrives. After that, they no longer
-/// keep it from serving.
+/// How long this node waits for missing log entries when none of them is arriving. After this timeout, the
+/// node serves requests without them.
 const CATCH_UP_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The shortest time between two timer events that counts as a process pause, regardless of the heartbeat
@@ -51,8 +51,9 @@ pub(super) struct Readiness {
     last_tick_at: Duration,
     /// The log entries that this node is known to lack, grouped by the peer that reported having them.
     missing_entries_by_peer: BTreeMap<ReplicaId, CatchUpBacklog>,
-    /// The first missing sequence number of each partition and origin (writing node) whose entries this node
-    /// has stopped waiting for. Once that entry arrives, the node waits for the origin's entries again.
+    /// Tracks the missing log entries that this node has given up waiting for. For each partition and origin
+    /// (writing node), it has the first missing sequence number. If that entry arrives after all, the node
+    /// resumes waiting for the rest.
     abandoned_range_start_seqs: BTreeMap<(Partition, Origin), u64>,
     /// The last value that was emitted in [`Effect::SetServingDeadline`], kept so that only changes are
     /// emitted.
@@ -178,9 +179,8 @@ impl ReplicationCore {
         self.add_catch_up_target(from, target, context.local_state);
     }
 
-    /// Records a peer's latest writes, so that this node can track when it has received them. Counts only the
-    /// peer's own writes, which it can always send. It may be unable to send other nodes' writes, because it
-    /// may lack earlier ones.
+    /// Adds a peer's latest writes to the log entries that this node must catch up on. Entries that the peer
+    /// received from other nodes are left out, because gaps in its log may keep it from sending them.
     pub(super) fn add_peer_writes_as_catch_up_target(
         &mut self,
         from: ReplicaId,

@@ -52,7 +52,7 @@ fn a_paused_node_serves_nothing_until_it_has_caught_up() {
     net.paused_nodes = vec![1];
     net.run_for(Duration::from_secs(30));
     net.write(2, 0, 10);
-    assert!(!can_serve(&net, 1), "before any of its timers has run");
+    assert!(!can_serve(&net, 1), "a paused node must not serve, even before its timers fire");
     net.paused_nodes.clear();
     net.advance_clock(TIME_STEP);
     assert_serves_only_when_caught_up(&mut net, 1);

@@ -1,14 +1,14 @@
 //! Retires old incarnations of nodes, so that version vectors and causal tokens do not grow with each
 //! restart.
 //!
-//! For each partition, the replica with the lowest ID proposes new *floors*: the last retired incarnation of
-//! each node (`session/retired.rs`). Every member votes. If each member has either exactly the proposed
-//! entries or no data of the partition, the replicas drop these origins from their vectors. Nothing is
-//! retired while a member is unreachable or runs an older version, or during rebalancing.
+//! For each partition, the replica with the lowest ID proposes the last incarnation of each node to retire
+//! (`session/retired.rs`). Every member votes. If each member has either exactly the proposed entries or no
+//! data of the partition, the replicas drop these origins from their vectors. Nothing is retired while a
+//! member is unreachable or runs an older version, or during rebalancing.
 //!
 //! Votes are not persisted. A replica that later loses entries reports too few retired entries, so a peer
-//! sends it the floors. The replica then detects the mismatch, and repairs the partition with a transfer. A
-//! new replica obtains the floors in the same way.
+//! sends it the retired origins. The replica then detects the mismatch, and repairs the partition with a
+//! transfer. A new replica learns the retired origins in the same way.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
@@ -110,9 +110,9 @@ impl ReplicationCore {
         self.finish_retirement_round_if_all_voted(context);
     }
 
-    /// Returns whether this node can remove the origins (past runs of nodes) in `floors` from its version
-    /// vector. It must have exactly the number of entries that `floors` states for them, with none missing or
-    /// held back.
+    /// Returns whether this node can remove the old node incarnations in `proposal` from the partition's
+    /// version vector. This node must have exactly as many of their log entries as the proposal states, with
+    /// none missing or deferred.
     fn can_retire_origins(
         &self,
         partition: Partition,
@@ -179,9 +179,9 @@ impl ReplicationCore {
         self.apply_origin_retirement(floors, context);
     }
 
-    /// Handles a peer's announcement that it has removed past runs of nodes (origins) from its version
-    /// vectors. This node does the same if it has all of their entries. If it lacks some, it requests a copy
-    /// of the partition.
+    /// Handles a peer's announcement that it has removed old node incarnations from its version vectors. This
+    /// node removes them too if it has all of their log entries. Otherwise, it requests a copy of the
+    /// partition.
     pub(super) fn on_origins_retired(
         &mut self,
         from: ReplicaId,
@@ -218,9 +218,9 @@ impl ReplicationCore {
         }
     }
 
-    /// Notifies peer `to` of the past runs of nodes (origins) that this node has removed from its version
-    /// vectors. Covers only the partitions in which `peer_vectors` shows that the peer has removed fewer
-    /// entries.
+    /// Tells peer `to` which old node incarnations this node has removed from its version vectors, so that
+    /// the peer can do the same. Covers only the partitions in which `peer_vectors` shows that the peer has
+    /// removed less.
     pub(super) fn send_missed_origin_retirements(
         &self,
         to: ReplicaId,

@@ -20,8 +20,8 @@ use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 use super::{EventContext, LocalState, Message, ReplicationCore};
 use crate::vectors::PartitionVectors;
 
-/// The maximum number of a peer's reports of new entries that are tracked per partition until those entries
-/// arrive. Further reports are merged into the newest one, which can overestimate staleness but never
+/// The maximum number of a peer's log positions that this node remembers per partition until it has caught up
+/// with them. Further positions are merged into the newest one, which can overestimate staleness but never
 /// underestimate it.
 const PENDING_REPORTS_PER_PARTITION_MAX: usize = 4;
 
@@ -29,23 +29,25 @@ const PENDING_REPORTS_PER_PARTITION_MAX: usize = 4;
 /// reports of its latest entries.
 #[derive(Debug, Default)]
 pub(super) struct PeerFreshness {
-    /// The latest monotonic time such that the peer has reported every entry that it had at that time. The
-    /// value is kept across reconnects.
+    /// The last monotonic time at which this node is sure to know the peer's highest sequence numbers.
+    /// Entries that the peer received later may not have been reported yet. The value is kept across
+    /// reconnects.
     reports_complete_as_of: Option<Duration>,
     partitions: BTreeMap<Partition, PartitionFreshness>,
-    /// The entries that the peer has reported since its last heartbeat. Its next heartbeat determines the
-    /// time to which the report applies.
+    /// The highest sequence numbers that the peer has reported since its last heartbeat. Its next heartbeat
+    /// tells this node at what time those numbers were current.
     vectors_awaiting_heartbeat: PartitionVectors,
 }
 
 #[derive(Debug, Default)]
 struct PartitionFreshness {
     is_reported_on_current_link: bool,
-    /// The last monotonic time at which this node is known to have had all of the peer's entries in the
-    /// partition. It is the fallback while newly reported entries are still missing, or while the peer has
-    /// not reported on the current link.
+    /// The last monotonic time at which this node is known to have had all of the peer's log entries in the
+    /// partition. This saved value is used while this node is behind the peer, or does not yet know the
+    /// peer's position after a reconnect.
     last_up_to_date_at: Option<Duration>,
-    /// The peer's reports of new entries that had not all arrived at the last check, oldest first.
+    /// The log positions that the peer has reported and that this node had not caught up with at the last
+    /// check, oldest first.
     pending_reports: VecDeque<PendingEntriesReport>,
 }
 
@@ -56,8 +58,8 @@ struct PendingEntriesReport {
 }
 
 impl PeerFreshness {
-    /// Discards the peer's pending reports when a new link opens, because the peer may have crashed and lost
-    /// the reported entries. Keeps the last time at which this node was up to date.
+    /// Discards the log positions that the peer reported on its previous link, because it may have crashed
+    /// and lost those entries. Keeps the last time at which this node was up to date.
     pub(super) fn reset_for_new_link(&mut self, local_state: &dyn LocalState) {
         self.vectors_awaiting_heartbeat.clear();
         let until = self.reports_complete_as_of;
@@ -68,15 +70,16 @@ impl PeerFreshness {
         }
     }
 
-    /// Records the latest entries that the peer has reported. The report takes effect with the peer's next
-    /// heartbeat, which determines the time to which it applies.
+    /// Records the highest sequence numbers that the peer has reported. They are not used until the peer's
+    /// next heartbeat, which tells this node at what time they were current.
     pub(super) fn record_report(&mut self, vectors: PartitionVectors) {
         for (partition, vector) in vectors {
             self.vectors_awaiting_heartbeat.entry(partition).or_default().merge(vector);
         }
     }
 
-    /// Records that the peer has now reported every entry that it had at `moment`.
+    /// Records that the sequence numbers received from the peer so far cover every log entry that it had at
+    /// the monotonic time `moment`.
     pub(super) fn mark_reports_complete_as_of(&mut self, moment: Duration, local_state: &dyn LocalState) {
         for (partition, reported_vector) in std::mem::take(&mut self.vectors_awaiting_heartbeat) {
             let freshness = self.partitions.entry(partition).or_default();
@@ -175,8 +178,9 @@ impl ReplicationCore {
         known.map(|(name, ids)| (name.clone(), ids.iter().map(replica_fresh_as_of).min().flatten())).collect()
     }
 
-    /// Sends peer `to` a report of this node's new entries, followed by a heartbeat. `latest_cache` keeps the
-    /// highest sequence numbers read from the engine, so that heartbeats to several peers can share them.
+    /// Sends peer `to` this node's highest sequence numbers, if they have changed, followed by a heartbeat.
+    /// `latest_cache` caches those numbers, so that heartbeats to several peers read them from the engine
+    /// only once.
     pub(super) fn send_heartbeat(
         &mut self,
         to: ReplicaId,
@@ -210,8 +214,9 @@ impl ReplicationCore {
     }
 }
 
-/// Returns this node's highest sequence numbers in `partitions` that are newer than those in `reported`, and
-/// updates `reported`. A partition that was never reported is included even if it has no entries.
+/// Returns this node's highest sequence numbers in `partitions` that the peer does not know yet. `reported`
+/// has the numbers that were already sent to the peer, and is updated. A partition that is not yet in
+/// `reported` is included even if it is empty.
 fn collect_unreported_entries(
     partitions: &[Partition],
     reported: &mut PartitionVectors,

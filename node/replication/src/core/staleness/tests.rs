@@ -31,9 +31,13 @@ impl PeerFreshness {
 #[test]
 fn report_counts_only_after_its_entries_arrive() {
     let mut reported = PeerFreshness::default();
-    assert_eq!(reported.fresh_as_of_ms(9), None, "never heard");
+    assert_eq!(reported.fresh_as_of_ms(9), None, "freshness must be unknown before any report");
     reported.record_report(PartitionVectors::from([(PARTITION, vector(3))]));
-    assert_eq!(reported.fresh_as_of_ms(9), None, "no heartbeat has said as of when");
+    assert_eq!(
+        reported.fresh_as_of_ms(9),
+        None,
+        "freshness must be unknown until a heartbeat dates the report"
+    );
     reported.mark_reports_complete_as_of(ms(100), &FixedVectorEngine(vector(2)));
     assert_eq!((reported.fresh_as_of_ms(2), reported.fresh_as_of_ms(3)), (None, Some(100)));
     reported.report_at(5, 200, 3);
@@ -54,7 +58,7 @@ fn unreported_partition_is_not_fresh() {
     assert_eq!(reported.fresh_as_of_ms(0), None);
     reported.record_report(PartitionVectors::from([(PARTITION, VersionVector::new())]));
     reported.mark_reports_complete_as_of(ms(200), &FixedVectorEngine(vector(0)));
-    assert_eq!(reported.fresh_as_of_ms(0), Some(200), "it holds nothing, and has said so");
+    assert_eq!(reported.fresh_as_of_ms(0), Some(200), "a partition reported as empty must be fresh");
 }
 
 #[test]
@@ -66,7 +70,11 @@ fn new_link_drops_pending_reports_but_keeps_freshness() {
     reported.reset_for_new_link(&FixedVectorEngine(vector(3)));
     assert_eq!((reported.fresh_as_of_ms(3), reported.fresh_as_of_ms(9)), (Some(200), Some(200)));
     reported.mark_reports_complete_as_of(ms(400), &FixedVectorEngine(vector(9)));
-    assert_eq!(reported.fresh_as_of_ms(9), Some(200), "it has not told this partition on the new link");
+    assert_eq!(
+        reported.fresh_as_of_ms(9),
+        Some(200),
+        "freshness must not advance without a report on the new link"
+    );
     reported.report_at(4, 500, 9);
     assert_eq!(reported.fresh_as_of_ms(9), Some(500));
 }
@@ -135,7 +143,7 @@ fn staleness_is_never_underestimated() {
                 node.core.fresh_as_of(PARTITION, net.now, &node.engine).values().all(Option::is_some),
             );
         }
-        assert!(claimed > 100, "seed {seed}: {claimed} claims are too few to mean anything");
+        assert!(claimed > 100, "seed {seed}: only {claimed} freshness claims were checked");
         run_until_all_fresh(&mut net);
     }
 }
@@ -166,7 +174,7 @@ fn isolated_node_goes_stale_and_learns_removed_nodes_writes_from_survivor() {
         net.deliver_all();
         net.advance_clock(ms(100));
     }
-    assert_eq!(as_of(&net), Some(before), "cut off, nothing new is known");
+    assert_eq!(as_of(&net), Some(before), "freshness must not advance during a network partition");
     // Remove node 2 from the cluster, so that only node 3 has its write.
     net.disconnect(2, 3);
     net.notify_removed(1, 2);

@@ -28,8 +28,8 @@ const TRANSFER_DELAY_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
 /// connected ones, in multiples of `gossip_stall_ms`.
 const STRAGGLER_WAIT_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
 
-/// How often this node repeats its report to the membership module that it has synced its new partitions, in
-/// multiples of `gossip_stall_ms`.
+/// How often this node repeats the report that its new partitions are synced, until the cluster membership
+/// records it. The unit is `gossip_stall_ms`.
 const REPORT_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS: u32 = 2;
 
 /// This node's progress in copying the partitions that rebalancing assigns to it.
@@ -45,7 +45,8 @@ struct PartitionSyncProgress {
     /// group is sufficient.
     source_replica_groups: Vec<Vec<ReplicaId>>,
     sync_points_by_replica: BTreeMap<ReplicaId, SyncPoint>,
-    /// The monotonic time at which this node had first caught up with a majority of one source group.
+    /// The monotonic time at which this node first caught up with a majority of the replicas that it copies
+    /// the partition from.
     caught_up_with_majority_at: Option<Duration>,
     is_synced: bool,
 }
@@ -58,8 +59,8 @@ struct SyncPoint {
     /// The number of the source replica's entries that this node lacked at the last check.
     missing_entry_count: u64,
     last_progress_at: Duration,
-    /// Whether this node is currently copying the partition's records from the source replica. A copy counts
-    /// only if it started after the replica reported its entries.
+    /// Whether this node is currently copying the partition's records from the source replica. Copies that
+    /// started before `target_vector` was received are ignored, because they may lack some of its entries.
     is_transferring: bool,
 }
 
@@ -72,8 +73,8 @@ impl PartitionSyncProgress {
         self.sync_points_by_replica.get(&replica).is_some_and(|point| point.is_reached)
     }
 
-    /// Returns whether this node has caught up with a majority of the replicas in any one source group. `me`
-    /// counts as caught up.
+    /// Returns whether this node has caught up with a majority of at least one group in
+    /// `source_replica_groups`. This node itself (`me`) counts toward the majority.
     fn has_caught_up_with_majority(&self, me: ReplicaId) -> bool {
         let reached = |replica: &&ReplicaId| **replica == me || self.has_reached_sync_point(**replica);
         self.source_replica_groups
@@ -278,8 +279,9 @@ impl ReplicationCore {
         }
     }
 
-    /// Records the end of a partition transfer from replica `from`. If the transfer is `complete` and started
-    /// after that replica reported its entries, this node has caught up with the replica.
+    /// Records the end of a partition transfer from replica `from`. A `complete` transfer marks this node as
+    /// caught up with that replica, provided that it started after the replica sent its latest sequence
+    /// numbers.
     pub(super) fn record_sync_transfer_end(&mut self, partition: Partition, from: ReplicaId, complete: bool) {
         if let Some(point) = self.sync_point_mut(partition, from) {
             // A transfer that started before the sync point was received may lack some of its entries, so it

@@ -82,7 +82,7 @@ fn node_joining_under_load_syncs_all_majority_writes() {
                 acknowledged.entry(partition).or_default().dots.insert(origin, numbers[1]);
             }
         }
-        assert!(covers_all_vectors(held, &acknowledged), "seed {seed}: reported too early");
+        assert!(covers_all_vectors(held, &acknowledged), "seed {seed}: sync was reported too early");
         assert!((1..=7).filter(|node| *node != 5).all(|node| !has_reported_synced(&net, node)));
         net.run_until("complete", ONE_MINUTE, |net| net.have_all_writes(&[1, 2, 5, 6, 7]));
     }
@@ -104,14 +104,17 @@ fn sync_is_not_reported_until_majority_knows_layout() {
     net.apply_layout(1, &layout_change());
     net.apply_layout(2, &layout_change());
     wait(&mut net, 20);
-    assert!(!has_reported_synced(&net, 5), "two of four are no majority");
+    assert!(!has_reported_synced(&net, 5), "two of four replicas must not count as a majority");
     net.apply_layout(3, &layout_change());
     wait(&mut net, 4);
-    assert!(!has_reported_synced(&net, 5), "a connected replica is waited for");
+    assert!(!has_reported_synced(&net, 5), "sync must wait for a connected replica");
     wait(&mut net, 4);
-    assert!(has_reported_synced(&net, 5), "but not for ever");
+    assert!(has_reported_synced(&net, 5), "the wait for a connected replica must time out");
     wait(&mut net, 10);
-    assert!(net.nodes[&5].sync_reports.len() > 1, "it is reported until the membership knows");
+    assert!(
+        net.nodes[&5].sync_reports.len() > 1,
+        "the sync report must repeat until the membership records it"
+    );
     let before = net.nodes[&5].sync_reports.len();
     net.apply_layout(5, &layout(2, &[&[1, 2, 5], &[6, 7]]));
     wait(&mut net, 10);
@@ -131,7 +134,7 @@ fn new_layout_version_restarts_sync() {
     }
     net.nodes.get_mut(&5).unwrap().sync_reports.clear();
     net.deliver_all();
-    assert!(!has_reported_synced(&net, 5), "a point given for another layout counts for nothing");
+    assert!(!has_reported_synced(&net, 5), "a sync point for another layout must be ignored");
     net.apply_layout(3, &again);
     net.run_until("synced", ONE_MINUTE, |net| has_reported_synced(net, 5));
     assert_eq!(net.nodes[&5].sync_reports[0].0, 3);
@@ -162,7 +165,7 @@ fn new_region_syncs_from_any_reachable_region() {
         net.deliver_all();
         net.advance_clock(Duration::from_millis(100));
     }
-    assert!(has_reported_synced(&net, 6), "although r1 is cut off");
+    assert!(has_reported_synced(&net, 6), "sync must complete although r1 is partitioned");
     assert!(covers_all_vectors(&net.nodes[&6].sync_reports[0].1, &written));
 }
 
@@ -191,7 +194,7 @@ fn entries_beyond_gap_are_synced_by_transfer() {
         if net.nodes[&4].received_transfers.len() == 2 {
             break;
         }
-        assert!(!has_reported_synced(&net, 4), "the entry may have been acknowledged");
+        assert!(!has_reported_synced(&net, 4), "sync must wait for a possibly acknowledged entry");
     }
     for _ in 0..100 {
         net.deliver_all();
@@ -222,7 +225,9 @@ fn writes_of_partitioned_former_replica_are_handed_over() {
         net.apply_layout(node, &after);
     }
     assert!(!net.have_all_writes(&[5]));
-    net.run_until("handed over", ONE_MINUTE, |net| net.have_all_writes(&[1, 2, 5, 6, 7]));
+    net.run_until("the new replicas have all writes", ONE_MINUTE, |net| {
+        net.have_all_writes(&[1, 2, 5, 6, 7])
+    });
     net.deliver_all();
     // Once the handover is confirmed, the former replica stops sending version vectors.
     let mut rng: StdRng = sojourn_base::env::SeedableRng::seed_from_u64(1);
@@ -255,7 +260,10 @@ fn sync_point_is_reached_only_when_all_origins_are_covered() {
     point.update_progress(Partition(0), &FixedVectorEngine(vector([9, 2])), Duration::from_secs(1));
     assert!(!point.is_reached && point.last_progress_at == Duration::from_secs(1));
     point.update_progress(Partition(0), &FixedVectorEngine(vector([99, 2])), Duration::from_secs(2));
-    assert!(point.last_progress_at == Duration::from_secs(1), "more of something else is no progress");
+    assert!(
+        point.last_progress_at == Duration::from_secs(1),
+        "entries beyond the sync point must not count as progress"
+    );
     point.update_progress(Partition(0), &FixedVectorEngine(vector([5, 3])), Duration::from_secs(3));
     assert!(point.is_reached);
 }
@@ -282,8 +290,11 @@ fn sync_needs_majority_of_a_single_group() {
     };
     let synced = |ids: &[u16]| is_reached(ids).has_caught_up_with_majority(ReplicaId(9));
     assert!(!synced(&[1]) && synced(&[1, 2]) && !synced(&[4]) && synced(&[4, 5]));
-    assert!(!synced(&[1, 4]), "two of different groups");
-    assert!(is_reached(&[1]).has_caught_up_with_majority(ReplicaId(2)), "it is one of them itself");
+    assert!(!synced(&[1, 4]), "replicas from different groups must not form a majority");
+    assert!(
+        is_reached(&[1]).has_caught_up_with_majority(ReplicaId(2)),
+        "the node must count itself toward its group's majority"
+    );
     let done = |connected, now| {
         let mut syncing = is_reached(&[1, 2]);
         syncing.caught_up_with_majority_at = Some(Duration::ZERO);

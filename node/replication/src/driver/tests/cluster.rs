@@ -36,7 +36,9 @@ pub(super) async fn eventually(what: &str, condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), poll).await.unwrap_or_else(|_| panic!("never: {what}"));
+    tokio::time::timeout(Duration::from_secs(20), poll)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting for: {what}"));
 }
 
 pub(super) struct TestNode<R = InMemoryReplica> {
@@ -105,7 +107,7 @@ impl<R: Replica> Cluster<R> {
 
     pub(super) async fn wait_until_linked(&self) {
         let linked = |node: &TestNode<R>| node.replication.peer_states().iter().all(|peer| peer.connected);
-        eventually("all are linked", || self.nodes.iter().all(linked)).await;
+        eventually("all nodes are connected", || self.nodes.iter().all(linked)).await;
     }
 }
 
@@ -271,10 +273,10 @@ impl ForwardHandler for IdLengthHandler {
         calls: BoxStream<'static, Result<PipelineRequest, Status>>,
         opens_sealed_ids: bool,
     ) -> BoxStream<'static, Result<PipelineResponse, Status>> {
-        assert!(opens_sealed_ids, "both sides have said so when the link was opened");
+        assert!(opens_sealed_ids, "encrypted IDs must be negotiated in the handshake");
         let responses = calls.map(|request| {
             let replies = request?.calls.into_iter().map(|call| {
-                let Some(Call::Touch(touch)) = call.call else { panic!("another kind of call") };
+                let Some(Call::Touch(touch)) = call.call else { panic!("unexpected request type") };
                 let expires_at_ms = touch.session_id.len() as u64;
                 let reply = TouchResponse { expires_at_ms, ..TouchResponse::default() };
                 PipelineReply { id: call.id, reply: Some(Reply::Touch(reply)) }

@@ -33,7 +33,7 @@ async fn start_engine_cluster(regions: &[&str]) -> Cluster<Engine> {
     let cluster = cluster.await;
     cluster.wait_until_linked().await;
     let is_trusted = || cluster.nodes.iter().all(|node| node.replica.trusted_wall_ms().is_ok());
-    eventually("all have compared their clocks", is_trusted).await;
+    eventually("all nodes have verified their clocks", is_trusted).await;
     cluster
 }
 
@@ -86,7 +86,7 @@ async fn concurrent_writes_from_all_regions_converge() {
         wait(index, dot).await.unwrap();
     }
     let digests = || cluster.nodes.iter().map(|node| node.replica.digest(partition)).collect::<Vec<_>>();
-    eventually("all hold the same", || digests().windows(2).all(|pair| pair[0] == pair[1])).await;
+    eventually("all digests match", || digests().windows(2).all(|pair| pair[0] == pair[1])).await;
     assert_eq!(digests()[0].records, 1);
 }
 
@@ -124,7 +124,10 @@ async fn single_attribute_update_is_small_on_the_wire() {
     let alone = wire_bytes(&entries[1..2]);
     let together = wire_bytes(&entries[2..]).div_ceil(100);
     println!("fragment {fragment_bytes}; sent: first {first}, alone {alone}, of 100 together {together}");
-    assert!(alone <= 64 && together <= 45, "alone {alone}, of 100 together {together}");
+    assert!(
+        alone <= 64 && together <= 45,
+        "bytes per entry: {alone} unbatched, {together} in a batch of 100"
+    );
 }
 
 /// Returns a copy of `entry` with realistic timestamps. The session becomes up to a day older. The first

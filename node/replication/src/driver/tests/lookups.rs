@@ -161,7 +161,7 @@ async fn skips_region_that_reported_after_session_became_idle() {
     let harness = LookupHarness::new(&cluster.nodes[0], 100, Some(2), None);
     let now_ms = Environment::real().clock.wall_ms();
     let has_reported = || harness.peers.fresh_as_of(Partition(3)).values().all(Option::is_some);
-    eventually("us has told what it holds", has_reported).await;
+    eventually("`us` has reported its replica state", has_reported).await;
     // Each clock may be off by half a second, so use a much earlier time.
     assert_eq!(harness.look_up_idle(key_in_partition(3), now_ms - 60_000).await, Err(LookupMiss::Everywhere));
     assert!(harness.request_sizes().is_empty());

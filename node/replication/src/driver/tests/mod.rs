@@ -41,7 +41,7 @@ async fn writes_reach_every_node_and_are_confirmed() {
     assert!(wan_bytes > 0);
     let is_caught_up =
         || local_node.replication.peer_states().iter().all(|peer| peer.connected && peer.lag_entries == 0);
-    eventually("nothing is under way", is_caught_up).await;
+    eventually("no replication is in flight", is_caught_up).await;
 }
 
 #[tokio::test]
@@ -121,7 +121,9 @@ async fn quorum_requests_fail_fast_without_reachable_replicas() {
             .await;
         assert_eq!(unread.unwrap_err().missing, [("eu".to_owned(), 1)].into());
     };
-    tokio::time::timeout(2 * TIMEOUT, requests).await.expect("it waits though nobody is there");
+    tokio::time::timeout(2 * TIMEOUT, requests)
+        .await
+        .expect("requests must fail fast when no replica is reachable");
 }
 
 #[tokio::test]
@@ -181,12 +183,15 @@ async fn forwards_requests_and_fails_fast_when_peer_is_down() {
         Call::Touch(TouchRequest { session_id: session_id.into(), ..TouchRequest::default() })
     };
     let replication = &cluster.nodes[0].replication;
-    assert!(replication.peer_supports_encrypted_session_ids(ReplicaId(2)), "so its calls go there sealed");
+    assert!(
+        replication.peer_supports_encrypted_session_ids(ReplicaId(2)),
+        "the peer must be known to support encrypted session IDs"
+    );
     let calls = (0..500).map(|number| async move {
         let id = "x".repeat(number);
         match replication.forward(ReplicaId(2), call(&id), TIMEOUT).await.unwrap() {
             Reply::Touch(reply) => assert_eq!(reply.expires_at_ms, number as u64),
-            _ => panic!("another kind of reply"),
+            _ => panic!("unexpected response type"),
         }
     });
     futures::future::join_all(calls).await;

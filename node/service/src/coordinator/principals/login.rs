@@ -55,7 +55,8 @@ impl SessionListEntryId {
     }
 }
 
-/// A change to a principal's record that permanently revokes the sessions above its session limit.
+/// A write, not yet committed, that permanently revokes the excess sessions of a principal (user) who has
+/// more sessions than the limit allows.
 pub struct PendingEviction {
     namespace: String,
     principal: String,
@@ -80,8 +81,8 @@ pub(in crate::coordinator) fn check_device_name(device: &str) -> Result<(), Fail
         .with("actual", device.len()))
 }
 
-/// Returns which parts of a principal's data a login or logout must load. The whole session list is needed
-/// only to enforce a session limit, and the limit keeps that list short.
+/// Chooses how much of a principal's (user's) data to load for a login or logout. The whole session list is
+/// loaded only if there is a session limit to enforce, and that limit keeps the list short.
 fn load_scope_for_login(key: Key, sessions_max: usize) -> PrincipalLoadScope {
     if sessions_max > 0 { PrincipalLoadScope::Full } else { PrincipalLoadScope::SingleSession(key) }
 }
@@ -111,8 +112,8 @@ impl Coordinator {
         Ok(principal.await?.unwrap_or_default())
     }
 
-    /// Returns the login time in a session's list entry, in milliseconds since the Unix epoch, or `None` if
-    /// the session is not listed.
+    /// Returns when the principal `name` logged in to the session `key`, in milliseconds since the Unix
+    /// epoch. Returns `None` if the session is not in the principal's session list.
     pub async fn load_login_time_ms(
         &self,
         namespace: &str,
@@ -126,8 +127,9 @@ impl Coordinator {
         Ok(principal.sessions_newest_first(now_ms).find(|entry| entry.key == key).map(|entry| entry.login_ms))
     }
 
-    /// Adds a login to its principal's session list before the session is written. Returns the principal's
-    /// earlier global logouts, which must not revoke this login.
+    /// Adds a session that is logging in to the list of its principal's (user's) sessions. This runs before
+    /// the session itself is written. Returns a version vector of the principal's earlier global logouts,
+    /// which must not revoke this login.
     ///
     /// # Errors
     /// The engine would reject the session write, or the principal has reached the policy's session limit.
@@ -154,8 +156,9 @@ impl Coordinator {
         self.add_to_session_list(&listing, &login.device_name, login.absolute_deadline_ms, deadline).await
     }
 
-    /// Adds a session to its principal's session list, and enforces the session limit. Returns the
-    /// principal's earlier global logouts, which must not revoke the session.
+    /// Adds a session to the list of its principal's (user's) sessions, and enforces the limit on their
+    /// number. Returns a version vector of the principal's earlier global logouts, which must not revoke the
+    /// session.
     pub(in crate::coordinator) async fn add_to_session_list(
         &self,
         listing: &SessionListEntryId,
@@ -212,8 +215,8 @@ impl Coordinator {
         Ok(principal.revocation_vector())
     }
 
-    /// Copies a session's list entry into its principal's newest record. A principal has one record per
-    /// 100-day period, so the entry would otherwise expire with an older record.
+    /// Copies a session's entry into the current session list of its principal (user). A new list is started
+    /// every 100 days and old lists expire, so a long-lived session would otherwise stop being listed.
     pub(in crate::coordinator) async fn renew_session_list_entry(
         &self,
         listing: &SessionListEntryId,
@@ -255,8 +258,9 @@ impl Coordinator {
         }
     }
 
-    /// Permanently revokes the sessions above a principal's session limit by writing `changes` to its record.
-    /// If the write fails, those sessions are invalid only for as long as they exceed the limit.
+    /// Permanently revokes a principal's (user's) excess sessions by writing `changes` to the principal's
+    /// record. A failure is only logged. The sessions may then become valid again when the principal is back
+    /// within its session limit.
     pub(super) async fn persist_eviction(&self, namespace: &str, principal: &str, changes: Changes) {
         let deadline = Deadline::after(None, &self.config, &*self.env.clock);
         let resolved_options = ResolvedWriteOptions::default();
@@ -270,8 +274,8 @@ impl Coordinator {
         }
     }
 
-    /// Writes a pending eviction, and returns the error to send to the client whose session exceeded the
-    /// session limit.
+    /// Permanently revokes the excess sessions of a principal (user) who is over the session limit. Returns
+    /// the error for a client that used one of these sessions.
     pub(in crate::coordinator) async fn evict_excess_sessions(&self, eviction: PendingEviction) -> Failure {
         self.persist_eviction(&eviction.namespace, &eviction.principal, eviction.principal_changes).await;
         revoked_by_principal_error(&SessionEndCause::BySessionsMax)
@@ -304,8 +308,8 @@ impl Coordinator {
         }
     }
 
-    /// Applies `changes` to the principal's newest record, creating the record if necessary. A principal has
-    /// one record per 100-day period.
+    /// Writes `changes` to the record that stores a principal's (user's) session list and logouts, creating
+    /// the record if necessary. A new record is started every 100 days, and only the current one is written.
     pub(super) async fn update_principal(
         &self,
         namespace: &str,

@@ -31,8 +31,8 @@ pub(in crate::coordinator) struct GlobalRecordReader {
     lookups: Arc<LookupService>,
     record_key_secret: [u8; 32],
     principal_cache: DecodedRecordCache<Principal>,
-    /// A cache of principals that were decoded without their session lists, for checks that need only the
-    /// logouts.
+    /// A cache of principal (user) records that were decoded without their session lists. Used to check
+    /// whether a logout has revoked a session.
     principal_logouts_cache: DecodedRecordCache<Principal>,
     policy_cache: DecodedRecordCache<Policy>,
     /// The session limits that apply unless a namespace's policy overrides them.
@@ -41,8 +41,8 @@ pub(in crate::coordinator) struct GlobalRecordReader {
     effective_policies: RwLock<BTreeMap<String, Arc<EffectivePolicy>>>,
 }
 
-/// A namespace's policy and the session limits that result from it, computed from one revision of the
-/// policy's record.
+/// A namespace's policy, together with the session limits that result from applying it to the node's
+/// defaults. Valid until the policy's record changes.
 pub(in crate::coordinator) struct EffectivePolicy {
     pub(in crate::coordinator) policy: Arc<Policy>,
     /// The node's session limits, with the policy applied.
@@ -59,9 +59,9 @@ pub(in crate::coordinator) enum PrincipalLoadScope {
     /// Loads only the principal's logouts. Most principals have none, which a Bloom filter can show without a
     /// disk read.
     LogoutsOnly,
-    /// Loads the logouts, and the session list entries needed to log this session in or out when there is no
-    /// session limit. These are the session's own entry, expired entries, and entries whose login time is now
-    /// or later.
+    /// Loads the principal's logouts, and only part of its session list: the entry for this session key,
+    /// expired entries, and entries whose login time is now or later. That is enough to log the session in or
+    /// out if there is no session limit.
     SingleSession(Key),
 }
 
@@ -98,8 +98,9 @@ impl GlobalRecordReader {
         Policy::record_key(&self.record_key_secret, namespace)
     }
 
-    /// Returns a principal's data, merged from its records (one per 100-day period) that can affect live
-    /// sessions. Returns `None` if no record has the data that `scope` selects.
+    /// Returns the logouts and session list of a principal (user), as far as `scope` selects them, or `None`
+    /// if there is no such data. A new record is started for the principal every 100 days, so this merges all
+    /// records that can still affect a live session.
     pub(in crate::coordinator) fn try_get_principal(
         &self,
         locator: PrincipalLocator<'_>,

@@ -9,12 +9,13 @@ use sojourn_model::session::{Key, SessionView};
 use crate::coordinator::validity::{AccessKind, check_record_validity};
 use crate::coordinator::{Coordinator, Deadline, DenialReason};
 
-/// How long after a login its session list entry may exist without the session, in milliseconds. After that,
-/// the entry counts as stale. The delay is needed because the entry is written before the session, and may
-/// also replicate first.
+/// How long after a login the session may be in its user's session list although the session's record does
+/// not exist, in milliseconds. After that, the list entry counts as stale. The grace period is needed because
+/// the entry is written before the record, and may also replicate first.
 const MISSING_SESSION_GRACE_MS: u64 = 60_000;
 
-/// The maximum number of session list entries that one login checks for sessions that have ended.
+/// The maximum number of a user's sessions that one login checks, in search of expired or revoked sessions
+/// that still count toward the session limit.
 const ENTRIES_CHECKED_PER_LOGIN_MAX: usize = 64;
 
 /// Returns how many of a principal's existing sessions must be removed so that one more fits within the

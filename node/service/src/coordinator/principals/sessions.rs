@@ -77,8 +77,9 @@ impl Coordinator {
         Ok(sessions)
     }
 
-    /// Adds the details from the session's record to a list entry. Returns `None` if the session is no longer
-    /// valid or now belongs to another principal.
+    /// Builds the description of one session for `list_sessions`, from its entry in the principal's (user's)
+    /// session list and from the session's record. Returns `None` if the session is no longer valid or now
+    /// belongs to another principal.
     async fn load_listed_session(
         &self,
         name: PrincipalName<'_>,

@@ -13,8 +13,8 @@ const KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-12 session ids between nodes 
 
 const SALT_BYTES: usize = 24;
 
-/// Encrypts session IDs for nodes that share the cluster key. An encrypted ID starts with [`ROTATED_ID_SEPARATOR`],
-/// which a plaintext ID never does.
+/// Encrypts the session IDs that are sent between nodes, so that only nodes with the cluster key can read
+/// them. An encrypted ID starts with [`ROTATED_ID_SEPARATOR`], which a plaintext ID never does.
 #[derive(Clone)]
 pub struct SessionIdCipher {
     root_key: [u8; 32],
@@ -152,7 +152,7 @@ mod tests {
             new_cipher(1).decrypt_request(&mut call);
             assert_eq!(call, plain);
             new_cipher(1).decrypt_request(&mut call);
-            assert_eq!(call, plain, "a node of an earlier release sends it so");
+            assert_eq!(call, plain, "a plaintext request from an earlier release must be unchanged");
         }
     }
 

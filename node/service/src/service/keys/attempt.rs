@@ -34,32 +34,37 @@ pub enum SlowPathReason {
     NeedsDiskIo,
     /// Other replicas must be queried, because they may have newer state for the key.
     NeedsReplicaQuery,
-    /// The principal's session list must be updated.
+    /// The write must also update the list of its user's sessions, for example because it is a login or a
+    /// logout.
     NeedsSessionListUpdate,
-    /// The key's content may be in another record, written in the previous data format or with another secret
-    /// for hashing IDs. Also used for writes until the cluster has switched to the current data format.
+    /// The key may be stored in another record, because it was written in the previous data format or before
+    /// the secret that hashes key names was rotated. Every write also gets this reason until the cluster has
+    /// upgraded its data format.
     LegacyFormat,
-    /// The namespace was flushed with a cutoff time that is still in the future, so a key that is written now
-    /// would be flushed too.
+    /// A recent flush removes all of the namespace's keys that are created before a cutoff time, which is
+    /// still in the future. The write must wait until then, or its key would be removed too.
     FlushInProgress,
 }
 
-/// The `Method` labels under which a batch's requests are counted in the metrics. `Get` must come first,
-/// because index 0 is counted as reads and the rest as writes.
+/// The values of the metrics' method label under which a batch counts its requests. `Get` must come first,
+/// because index 0 is counted as reads and the other indexes as writes.
 const METRIC_METHOD_LABELS: [Method; 5] =
     [Method::Get, Method::Create, Method::Update, Method::Touch, Method::Revoke];
 
-/// The state that consecutive fast-path requests in one namespace share: the time, the policy and the leases.
-/// It contains a lock guard, so it must not be held across an `await`.
+/// The state that consecutive fast-path Redis requests in one namespace share: the current time, the
+/// namespace's policy and this node's partition leases. It contains a lock guard, so it must not be held
+/// across an `await`.
 pub struct FastPathBatch<'k> {
     service: &'k KeyService,
     region_view: RwLockReadGuard<'k, RegionOwnershipView>,
     policy: RedisKeyPolicy,
     context: KeyRequestContext<'k>,
     started_at: Duration,
-    /// The monotonic time after the batch's most recent write.
+    /// The monotonic time at which the batch's most recent write finished, or at which the batch started if
+    /// it has not written yet.
     last_write_at: Duration,
-    /// The in-flight slot, acquired at the first write so that a graceful shutdown waits for this batch.
+    /// This batch's slot in the node's limit on in-flight requests. It is acquired at the first write, so
+    /// that a graceful shutdown waits for the batch.
     in_flight_slot: Option<SemaphorePermit<'k>>,
     request_counts_by_method: [u32; METRIC_METHOD_LABELS.len()],
 }
@@ -92,7 +97,8 @@ impl KeyService {
 }
 
 impl FastPathBatch<'_> {
-    /// Returns the record key for a Redis key name, and prefetches its partition into the CPU cache.
+    /// Returns the record key for a Redis key name. Also prefetches the lock of the key's partition into the
+    /// CPU cache, to speed up the request that follows.
     #[inline]
     pub fn derive_key_and_prefetch(&self, name: &[u8]) -> Key {
         let key = self.service.record_key(self.context.namespace, name);
@@ -106,8 +112,9 @@ impl FastPathBatch<'_> {
         self.service.coordinator.engine.prefetch_records(requests);
     }
 
-    /// Calls `handler` on a key under the partition's lock, and applies the write that it returns. The caller
-    /// must not send the response until the writes in `unacknowledged` have been acknowledged.
+    /// Tries to run a single-key Redis command without waiting. Calls `handler` with the key's state while
+    /// the partition is locked, applies the write that it returns, and adds that write to `unacknowledged`.
+    /// The caller must not respond until those writes have been acknowledged.
     pub fn attempt_request(
         &mut self,
         permit: &Permit<'_>,

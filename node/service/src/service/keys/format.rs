@@ -1,8 +1,8 @@
 //! Switches the cluster to data format 6, in which the records of Redis keys have generations.
 //!
 //! The previous release cannot decode such records, so none is written until every member is known to support
-//! them. Nodes with a Redis port then create a marker record in the global partition. The marker is
-//! replicated and persisted, so the decision survives restarts and network partitions.
+//! them. Nodes with a Redis port then create a flag record in the global partition. That record is replicated
+//! and persisted, so the decision survives restarts and network partitions.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -25,8 +25,9 @@ impl KeyService {
         self.are_generations_enabled.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the cluster has switched to data format 6, which adds generations to Redis keys. Until
-    /// it has, each call checks for the record that marks the switch.
+    /// Returns whether the cluster has upgraded to data format 6, the current format for Redis keys. A
+    /// replicated flag record signals the upgrade. Each call looks for that record until it is found, and the
+    /// result is then cached.
     pub(super) async fn refresh_generations_enabled(&self) -> bool {
         if !self.are_generations_enabled()
             && matches!(self.coordinator.engine.read(self.data_format_marker_key).await, Ok(Some(_)))
@@ -37,8 +38,8 @@ impl KeyService {
         self.are_generations_enabled()
     }
 
-    /// Switches the cluster to data format 6 if every member supports it. Returns whether the cluster now
-    /// uses that format, in which Redis keys have generations.
+    /// Upgrades the cluster to data format 6, the current format for Redis keys, if every node supports it.
+    /// Returns whether the cluster now uses that format.
     pub(super) async fn try_enable_generations(&self, deadline: Deadline) -> Result<bool, Failure> {
         if self.refresh_generations_enabled().await || !self.replication.all_peers_support_key_generations() {
             return Ok(self.are_generations_enabled());
@@ -49,11 +50,12 @@ impl KeyService {
         Ok(self.refresh_generations_enabled().await)
     }
 
-    /// Switches the cluster to data format 6, retrying until every member supports it.
+    /// Upgrades the cluster to data format 6, the current format for Redis keys, retrying until every node
+    /// supports it.
     ///
-    /// The switch happens as early as possible instead of at the first write. A region that was unreachable
-    /// at that write would stay on the old format, and the other regions' writes in the new format would
-    /// override its deletes.
+    /// The upgrade runs as early as possible instead of at the first write. Otherwise, a region that was
+    /// unreachable at that write would keep the old format, and its deletes would lose to the other regions'
+    /// writes in the new format.
     pub async fn upgrade_data_format(&self) {
         let enable = |deadline| self.try_enable_generations(deadline);
         while !matches!(self.coordinator.run_with_in_flight_slot(None, enable).await, Ok(true)) {

@@ -16,28 +16,30 @@ pub(super) struct TransactionKeyState {
     pub(super) owner: PartitionOwner,
 }
 
-/// The result of searching for a key's current record among its legacy generations, the numbered records that
-/// data format 5 created for each reuse of the key.
+/// The result of searching for the record that currently stores a Redis key. The search is needed because the
+/// legacy data format (version 5) created a new, numbered record each time that a deleted or expired key was
+/// written again.
 pub(super) struct LegacySearchResult {
     pub(super) legacy_generation: u32,
-    /// The hash of the found record at the time of the search. `last_ended_status` and
-    /// `absolute_deadline_ms_max` are valid only while the record still has this hash.
+    /// The hash of the record that the search found. If the record changes, its hash no longer matches, and
+    /// the status and deadline in this result are out of date.
     pub(super) record_version: u64,
-    /// If the key is not live in any of its numbered records from data format 5, its status in the most
-    /// recent one.
+    /// The status of the key's newest legacy record, such as deleted or expired. Set only if the search found
+    /// that all of the key's records have ended.
     pub(super) last_ended_status: Option<KeyStatus>,
-    /// The latest absolute deadline that a new record in data format 5 may have, in milliseconds since the
-    /// Unix epoch. The record must not outlive the tombstones of the key's earlier records, because the
-    /// search needs them to find it.
+    /// The latest expiry time that is allowed if the key is created again in a new legacy record, in
+    /// milliseconds since the Unix epoch. The new record must not outlive the tombstones of the key's older
+    /// records, because readers follow those tombstones to find it.
     pub(super) absolute_deadline_ms_max: Option<u64>,
 }
 
-/// One of the numbered records that data format 5 created for each reuse of a key.
+/// One record of a Redis key in the legacy data format (version 5). That format created a new, numbered
+/// record each time that a deleted or expired key was written again.
 pub(super) struct LegacyRecord {
     pub(super) record_key: Key,
     pub(super) encoded_record: Bytes,
     pub(super) status: KeyStatus,
-    /// When the record will be garbage-collected, in milliseconds since the Unix epoch. Set only for a record
-    /// in data format 5 that is no longer live.
+    /// When the record will be garbage-collected, in milliseconds since the Unix epoch. Set only if the
+    /// record uses the legacy data format, and its key is no longer live in it.
     pub(super) retained_until_ms: Option<u64>,
 }

@@ -1,9 +1,10 @@
 //! Compatibility with the keys and nodes of the previous release, which uses data format 5.
 //!
-//! Format 5 stored each reuse of a key as a separate, numbered session, called a *legacy generation* here.
-//! Number 0 is the key's *base record*. A live legacy generation stays in its record until it is deleted or
-//! expires, because copying it could race with a logout. The next write then starts a regular generation in
-//! the base record. Until all nodes are upgraded, a reused key still gets a new legacy generation.
+//! Format 5 created a new, numbered session each time that a deleted or expired key was written again. Such a
+//! session is called a *legacy record* here, and number 0 is the key's *base record*. A live key stays in its
+//! legacy record until it is deleted or expires, because copying it could race with a logout. The next write
+//! then starts a new generation in the base record. Until all nodes are upgraded, a reused key still gets a
+//! new legacy record.
 
 use std::sync::Arc;
 
@@ -23,14 +24,17 @@ use super::record::record_version;
 use super::{KeyService, KeyStatus, name, wire};
 use crate::coordinator::{Deadline, RedisKeyPolicy};
 
-/// The maximum number of times that data format 5 allowed one key to be reused. Each reuse was stored as a
-/// separate, numbered record, called a legacy generation.
+/// The maximum number of records for one Redis key in the legacy data format (version 5). That format created
+/// a new, numbered record each time that a deleted or expired key was written again.
 const LEGACY_GENERATIONS_MAX: u32 = 1 << 20;
 
 impl KeyService {
-    /// Finds which of a key's numbered records from data format 5 has its current content, and points `slot`
-    /// at that record. If none has, points `slot` at the record that the next write must use. If
-    /// `can_reuse_base` is set, that is the key's record number 0.
+    /// Finds the record that currently stores a Redis key, and saves the result in `key_state`. The legacy
+    /// data format (version 5) created a new, numbered record each time that a deleted or expired key was
+    /// written again.
+    ///
+    /// If the key is not live in any record, selects the record for the next write: the key's first record if
+    /// `can_reuse_first_record` is set, and otherwise a new one.
     pub(super) async fn resolve_legacy_record(
         &self,
         namespace: &Arc<str>,
@@ -51,8 +55,8 @@ impl KeyService {
             (slot.record_key, slot.legacy_search_result) = (base.record_key, Some(resolution(0, &base)));
             return Ok(());
         };
-        // Legacy generations end in order. Double the number until one has not ended, and then use a binary
-        // search to find the first such one.
+        // A key's legacy records end in order. Double the number until a record has not ended, and then use a
+        // binary search to find the first such record.
         let mut last = (base.status, base_until_ms);
         let mut highest_ended = 0;
         let mut upper_bound: Option<(u32, LegacyRecord)> = None;
@@ -99,8 +103,9 @@ impl KeyService {
         Ok(())
     }
 
-    /// Reads the record that data format 5 created for reuse number `legacy_generation` of a key. Tries each
-    /// secret with which the record's session ID may have been hashed.
+    /// Reads one of the numbered records in which the legacy data format (version 5) stored the Redis key
+    /// `name`. Tries each configured secret for hashing IDs, because any of them may have produced the
+    /// record's key.
     async fn read_legacy_record(
         &self,
         namespace: &Arc<str>,
@@ -134,8 +139,8 @@ impl KeyService {
         })
     }
 
-    /// Runs a key operation on a node of the previous release. Such a node has no key locks, so the only
-    /// conflicts that it detects are a concurrent creation or deletion of the key.
+    /// Runs a Redis key operation on a node that runs the previous release. Such a node has no key locks, so
+    /// it detects a conflict only if the key was concurrently created or deleted.
     pub(super) async fn send_to_legacy_node(
         &self,
         replica: ReplicaId,

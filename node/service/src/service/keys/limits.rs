@@ -11,9 +11,9 @@ const KEY_CONTENT_BYTES_MAX: usize = 1 << 20;
 const HASH_FIELDS_MAX: usize = 4_096;
 const SET_MEMBERS_MAX: usize = 16_384;
 
-/// The size and TTL limits for one namespace's Redis keys. The default size limits are higher than those for
-/// sessions. A limit from the `[session]` configuration applies only if the operator has lowered it or the
-/// namespace's policy sets it.
+/// The size and TTL limits for one namespace's Redis keys. By default, Redis keys may be larger than
+/// sessions. A session limit applies to them only if the operator has lowered it in the `[session]`
+/// configuration, or if the namespace's policy sets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyLimits {
     /// The maximum size of a string or of one hash field's value, in bytes.
@@ -24,8 +24,8 @@ pub struct KeyLimits {
     pub set_members_max: usize,
     /// The maximum TTL, in milliseconds. If set, it also applies to keys that would otherwise have no TTL.
     pub ttl_ms_max: Option<u64>,
-    /// The maximum lifetime of a key, in milliseconds. It starts again when the key is deleted and created
-    /// again.
+    /// The maximum lifetime of a key regardless of its TTL, in milliseconds. The lifetime restarts if the key
+    /// is deleted and created again.
     pub absolute_timeout_ms: u64,
 }
 
@@ -85,9 +85,9 @@ impl KeyLimits {
     }
 }
 
-/// Returns the limits that the engine enforces on a key's record. The front end has already checked
-/// [`KeyLimits`], so these are looser: they leave space for metadata and for the markers of removed fields,
-/// but keep the record decodable.
+/// Returns the size limits that the storage engine enforces on a Redis key's record. They are higher than the
+/// [`KeyLimits`] that clients see, to leave space for metadata and for the tombstones of removed fields, but
+/// low enough that the record can still be decoded.
 pub(super) fn engine_record_limits() -> SessionLimits {
     let bytes_max = KEY_CONTENT_BYTES_MAX * 7 / 4;
     SessionLimits {

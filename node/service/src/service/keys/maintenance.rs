@@ -20,8 +20,9 @@ use super::record::record_version;
 use super::{KeyService, KeyStatus};
 
 const MAINTENANCE_LOOP_INTERVAL: Duration = Duration::from_secs(60);
-/// The iteration of the once-a-minute maintenance loop in which long-lived keys are first revalidated. It
-/// comes soon after startup, so that the daily revalidation runs even on nodes that restart every day.
+/// The time from startup until the first daily check for revoked long-lived Redis keys, in minutes
+/// (iterations of the maintenance loop). It is short, so that the check runs even on nodes that restart every
+/// day.
 const FIRST_REVALIDATION_ITERATION: u64 = 10;
 const ITERATIONS_PER_REVALIDATION: u64 = 24 * 60;
 const RECORDS_PER_SCAN_PAGE: usize = 128;
@@ -35,8 +36,8 @@ impl KeyService {
         self.coordinator.env.spawn.spawn("keys.upkeep", Box::pin(run_maintenance_loop(service)));
     }
 
-    /// Checks every long-lived Redis key in the partitions that this node owns, and permanently ends those
-    /// that a logout or flush has revoked.
+    /// Scans the partitions that this node owns for long-lived Redis keys, and deletes or expires those that
+    /// a logout or a flush has invalidated.
     pub(crate) async fn revalidate_owned_keys(&self) -> Result<(), Failure> {
         for partition in (0..Partition::global(self.coordinator.partition_count).0).map(Partition) {
             let mut after = None;
@@ -53,8 +54,9 @@ impl KeyService {
         Ok(())
     }
 
-    /// Deletes or expires a long-lived key that a logout or flush has revoked, so that the key stays revoked
-    /// after the logout is forgotten. If the key is still valid, renews its session list entry instead.
+    /// Deletes or expires a long-lived Redis key if a logout or a flush has invalidated it. Otherwise, the
+    /// key would become valid again when the record of that logout expires. If the key is still valid, keeps
+    /// it in its user's session list instead.
     async fn revalidate_key(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
         let coordinator = &self.coordinator;
         let now_ms = coordinator.engine.trusted_wall_ms()?;

@@ -73,8 +73,8 @@ pub struct KeyAccess {
     pub may_write: bool,
     /// Whether a key that is unknown in this region is looked up in the other regions. Set for read commands.
     pub needs_cross_region_lookup: bool,
-    /// Whether to lock the keys up front instead of running optimistically. Set for requests that are
-    /// expensive or should not be repeated after a conflict.
+    /// Whether to lock the keys before running the command, instead of running it optimistically and retrying
+    /// after a conflict. Set for commands that are expensive or should not run twice.
     pub needs_locks: bool,
 }
 
@@ -98,8 +98,8 @@ pub struct KeyService {
     id_secrets: IdHashSecrets,
     id_cipher: SessionIdCipher,
     key_locks: KeyLockTable,
-    /// The key of the record whose existence shows that the cluster has switched to data format 6, which adds
-    /// generations to Redis keys.
+    /// The key of the flag record whose existence shows that the cluster has upgraded to data format 6, the
+    /// current format for Redis keys.
     data_format_marker_key: Key,
     are_generations_enabled: AtomicBool,
     engine_record_limits: Arc<SessionLimits>,
@@ -163,7 +163,8 @@ impl KeyService {
         }
     }
 
-    /// Removes all keys of the permit's namespace in all regions, by performing a namespace logout.
+    /// Removes all keys of the permit's namespace in all regions, with one write that revokes all of the
+    /// namespace's sessions.
     pub async fn flush_namespace(&self, permit: &Permit<'_>) -> Result<(), Failure> {
         permit.require_role(Role::Admin)?;
         let entry = permit.caller().begin_audit("EndNamespace", permit.namespace())?;

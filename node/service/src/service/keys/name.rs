@@ -33,8 +33,8 @@ pub(super) fn base_session_id(name: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// Returns the session ID under which data format 5 stored reuse number `legacy_generation` of a key. That
-/// format created a separate session for each reuse, numbered from 0.
+/// Returns the session ID of one of a Redis key's records in the legacy data format (version 5). That format
+/// created a new record, numbered from 0, each time that a deleted or expired key was written again.
 pub(super) fn legacy_generation_id(name: &[u8], legacy_generation: u32) -> Cow<'_, str> {
     let first = base_session_id(name);
     if legacy_generation == 0 {

@@ -55,8 +55,8 @@ impl KeyService {
         partitions
     }
 
-    /// Waits until this node holds leases (time-limited permissions) to read the partitions, or to write them
-    /// if `for_write` is set. Returns `false` if another node owns a partition whose lease is missing.
+    /// Waits until this node has a read lease for each of the partitions, or a write lease if `for_write` is
+    /// set. Returns `false` if a lease is missing and this node does not own that partition.
     async fn wait_for_leases(&self, partitions: &[Partition], for_write: bool) -> bool {
         loop {
             // Subscribe before checking, so that a change between the check and the wait is not missed.
@@ -156,8 +156,8 @@ impl KeyService {
             };
             let record =
                 self.coordinator.engine.read(*key).await?.map(|record| record.state).unwrap_or_default();
-            // A decided transaction that still holds its lock skips the version check. Only a replicated
-            // entry can have changed the record, and that counts as a concurrent write.
+            // One request of a multi-request commit skips the version check if it still holds its lock. Only
+            // a replicated entry can have changed the record, and that counts as a concurrent write.
             if !(is_commit_decided && was_held)
                 && record_version(&record) != expected
                 && !sojourn_model::injected_bug!(CommitSkipsVersionCheck)
@@ -196,9 +196,10 @@ impl KeyService {
         Ok(OwnerResponse::Done)
     }
 
-    /// Adds or renews the key's entry in its principal's session list. This must precede `write`, so that a
-    /// crash cannot leave a valid session unlisted. Returns the key's previous login if `write` ends that
-    /// login.
+    /// Adds a Redis key to the session list of its logged-in principal (user), or renews its entry there.
+    /// Must run before `write` is applied, so that a crash cannot leave a valid session unlisted. If `write`
+    /// ends the key's current login, returns that login, so that the caller can remove its list entry
+    /// afterward.
     async fn update_session_list_before_write(
         &self,
         namespace: &str,
@@ -245,8 +246,8 @@ impl KeyService {
         }
     }
 
-    /// Applies the commands in order. Returns `None` on success. Returns `NotOwner` or `Conflict` if nothing
-    /// was applied and the sender should retry.
+    /// Applies a transaction's writes in order, and returns `None` on success. If nothing was applied and the
+    /// transaction should be retried, returns the `NotOwner` or `Conflict` response to send.
     async fn apply_commands(
         &self,
         commands: &[(Key, Command)],

@@ -30,8 +30,8 @@ pub(super) enum OwnerOperation {
     Abort {
         transaction_id: u64,
     },
-    /// Scans a partition's records. If `OwnerRequest::record_keys` is not empty, the scan resumes after its
-    /// first key.
+    /// Scans one page of a partition's records. The cursor is the first of the request's `record_keys`;
+    /// without a cursor, the scan starts at the beginning.
     Scan {
         partition: Partition,
         records_max: usize,
@@ -48,8 +48,8 @@ pub(super) struct CommitRequest {
     pub(super) expected_versions: Vec<u64>,
     /// The writes, each with the index of its key in the request.
     pub(super) writes: Vec<(usize, KeyWrite)>,
-    /// Whether the transaction is committed in several requests, some of which may already have been applied.
-    /// Such a transaction can no longer be restarted after a conflict.
+    /// Whether this is one of several commit requests for the same transaction. The other requests may
+    /// already have been applied, so the transaction cannot be restarted after a conflict.
     pub(super) is_commit_decided: bool,
 }
 
@@ -60,8 +60,8 @@ pub(super) enum OwnerResponse {
     Records(Vec<Bytes>),
     Done,
     ScanPage(ScanResult),
-    /// This node has no lease for the keys' partitions, or cannot accept the request right now. Nothing was
-    /// changed.
+    /// The responding node does not currently own the keys' partitions, or cannot accept the request right
+    /// now. Nothing was changed, so the sender can retry.
     NotOwner,
     /// A key is locked, or has changed since it was read. Nothing was changed.
     Conflict,

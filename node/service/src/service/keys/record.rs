@@ -11,13 +11,14 @@ use super::{KeyLimits, KeyStatus};
 
 /// The name of the attribute that stores a Redis string.
 pub const STRING_VALUE_ATTRIBUTE: &str = "redis.value";
-/// The name of the attribute that records the order of a JSON object's members, when a Redis string that
-/// contains JSON is stored as one attribute per member.
+/// The name of the attribute that stores the order of a JSON object's members. It is needed when a Redis
+/// string that contains a JSON object is split into one attribute per member.
 pub const JSON_MEMBER_ORDER_ATTRIBUTE: &str = "redis.members";
 /// The name of the attribute that stores a key's name, so that `KEYS` and `SCAN` can return it. Only keys
 /// whose prefix is configured for listing have this attribute.
 pub const KEY_NAME_ATTRIBUTE: &str = "redis.key";
-/// The name of the session set that stores the members of a Redis set.
+/// The name under which a record stores the members of a Redis set. A session record can contain several
+/// named sets, and a Redis key uses only this one.
 pub const REDIS_SET_NAME: &str = "redis.set";
 
 /// The namespace, time and limits that apply to all keys of a request.
@@ -29,7 +30,8 @@ pub struct KeyRequestContext<'a> {
     pub now_ms: u64,
     /// The limits that apply to the keys.
     pub limits: KeyLimits,
-    /// Whether a key that is absent here may exist on a node that this node cannot currently reach.
+    /// Whether a key that has no record here may still exist on another node. That is possible if there are
+    /// other regions, or if a node in this region currently accepts no Redis writes.
     pub may_have_unreachable_keys: bool,
 }
 
@@ -40,10 +42,12 @@ pub struct KeyView<'r> {
     /// The key's current generation, a version number that increases when the key is deleted and created
     /// again.
     pub generation: Generation,
-    /// Whether the key may be created again in this same record, as a new generation. `false` if nodes of the
-    /// previous release, which cannot decode generations, must still be able to read the record.
+    /// Whether this record can be used again if the key is created after a delete or expiry. `false` if the
+    /// record must keep the legacy data format, which needs a new record each time, for example because some
+    /// nodes still run the previous release.
     pub is_record_reusable: bool,
-    /// The latest allowed absolute deadline for a new record, in milliseconds since the Unix epoch.
+    /// The latest expiry time that is allowed if the key is created in a new record, in milliseconds since
+    /// the Unix epoch. Only the legacy data format has this limit.
     pub absolute_deadline_ms_max: Option<u64>,
     /// The encoded record. Empty if the key has no record.
     pub(crate) encoded_record: &'r [u8],
@@ -90,8 +94,8 @@ impl<'r> KeyView<'r> {
         }
     }
 
-    /// Returns whether the key's current content may be in another record. The previous data format (5)
-    /// created a new record each time that a deleted or expired key was reused.
+    /// Returns whether the key may have been created again in another record, after it was deleted or expired
+    /// in this one. Only the legacy data format (version 5) did that.
     pub(super) fn may_have_newer_legacy_record(&self) -> bool {
         self.generation == Generation::NONE
             && !matches!(self.status, KeyStatus::Live { .. } | KeyStatus::NoRecord)

@@ -36,9 +36,9 @@ impl KeyService {
         PartitionOwner::Peer(replicas[attempt % replicas.len()])
     }
 
-    /// Runs a read or scan that takes no locks. Runs it on this replica if the replica holds a read lease,
-    /// and otherwise on the partition's owner. With `prefers_owner`, the first try goes to the owner either
-    /// way.
+    /// Runs a read or scan that takes no locks. It runs on this node if this node has a read lease for the
+    /// partition, and otherwise on the partition's owner. If `prefers_owner` is set, the owner is tried first
+    /// even if this node has a lease.
     pub(super) async fn read_locally_or_at_owner(
         &self,
         partition: Partition,
@@ -63,8 +63,8 @@ impl KeyService {
         }
     }
 
-    /// Runs a key operation on `node`, which may be this node. `ids` are the keys' session IDs, which are
-    /// needed only for a commit on a node of the previous release.
+    /// Runs a Redis key operation on the partition owner `node`, which may be this node. `ids` are the keys'
+    /// session IDs. They are needed only to commit on a node that runs the previous release.
     pub(super) async fn send_to_owner(
         &self,
         node: PartitionOwner,
@@ -109,7 +109,8 @@ impl KeyService {
         Err(Failure::new(Reason::TimedOut, format!("{error}; the write may have been applied")))
     }
 
-    /// Waits until `replica` no longer claims to own partitions in this region.
+    /// Waits until `replica` is no longer one of this region's partition owners, the nodes that commit Redis
+    /// writes.
     async fn wait_for_failover(&self, replica: ReplicaId) {
         loop {
             let changed = self.replication.region_view_changed();

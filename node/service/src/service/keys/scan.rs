@@ -26,10 +26,11 @@ const CONCURRENT_PARTITION_SCANS_MAX: usize = 16;
 pub struct ScanResult {
     /// The stored key names, if the scan requested them.
     pub key_names: Vec<Bytes>,
-    /// The number of keys by the logout rule that applied when they were created, indexed by the rule's tag.
-    /// Index 0 counts the keys that have no recorded rule.
+    /// The number of keys for each logout rule, the setting that decides whether a deleted key may be written
+    /// again. A key counts toward the rule that applied when it was created. The index is the rule's numeric
+    /// tag, and index 0 counts keys with no recorded rule.
     pub key_counts_by_logout_rule: [u64; 4],
-    /// The number of keys that have no stored name.
+    /// The number of keys that a scan cannot return, because their records do not store the key's name.
     pub unnamed_key_count: u64,
     /// The number of keys that have a TTL.
     pub(crate) expiring_key_count: u64,

@@ -10,7 +10,8 @@ use super::{KeyService, ScanResult};
 use crate::access::Role;
 use crate::service::Permit;
 
-/// The number of examined records after which a key count estimate scans no further partitions.
+/// The sample size for estimating the number of keys. The estimate scans whole partitions until it has
+/// examined at least this many records.
 const KEY_COUNT_SAMPLE_RECORDS: u64 = 10_000;
 /// The maximum number of partitions that a key count estimate scans concurrently.
 const CONCURRENT_SAMPLED_PARTITIONS_MAX: u16 = 16;

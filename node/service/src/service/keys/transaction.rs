@@ -37,8 +37,8 @@ const KEYS_PER_REQUEST_MAX: usize = 65_536;
 /// The maximum total size of the records that one request holds in memory, in bytes. It is also the size of
 /// the memory budget that all large requests on a node share.
 pub(super) const LOADED_RECORD_BYTES_MAX: usize = 256 << 20;
-/// The total size of the records that a request may hold without drawing on the node's shared memory budget,
-/// in bytes. The record of a single key always fits.
+/// The number of record bytes that a request may keep in memory without reserving them from the node's shared
+/// memory budget. It is enough for any single key.
 const RECORD_BYTES_EXEMPT_FROM_BUDGET: usize = 2 << 20;
 /// The maximum number of times that a Lua script is rerun because it used keys that it did not declare in
 /// `KEYS`.
@@ -49,9 +49,11 @@ const IMMEDIATE_RETRIES_MAX: usize = 8;
 
 /// The result of running a request's handler on its keys.
 pub enum HandlerOutcome {
-    /// Commit these writes, each of which has the index of its key.
+    /// The handler has finished, and these writes must be committed. Each write is paired with the index of
+    /// its key in the handler's input.
     Commit(Vec<(usize, KeyWrite)>),
-    /// The handler needs these additional keys. It is called again with them appended to the list.
+    /// The handler needs more keys than it was given, and must be called again with these keys added to its
+    /// input.
     NeedsMoreKeys(Vec<Bytes>),
 }
 
@@ -69,9 +71,9 @@ struct Transaction<'a> {
 }
 
 impl KeyService {
-    /// Calls `handler` on the keys in `names`, which must be distinct, and commits the handler's writes
-    /// atomically. `handler` may be called several times, and only its last result is committed. `wait` is
-    /// the reason why the request left the fast path, if it was attempted there.
+    /// Runs a Redis command as a transaction: calls `handler` on the keys in `names`, which must be distinct,
+    /// and commits its writes atomically. `handler` may be called several times, and only its last result is
+    /// committed. `slow_path_reason` is set if the command was first attempted on the fast path.
     pub async fn execute_transaction(
         self: &Arc<Self>,
         permit: &Permit<'_>,
@@ -331,8 +333,9 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Groups the indexes of the transaction's keys by owner. The result is sorted by the owner's replica ID
-    /// and then by key, which is the lock order that prevents deadlocks.
+    /// Groups the transaction's keys, given as indexes, by the node that owns them. The groups are sorted by
+    /// replica ID, and each group by key. All transactions lock their keys in this order, which prevents
+    /// deadlocks.
     fn group_keys_by_owner(&self) -> Vec<(PartitionOwner, Vec<usize>)> {
         let mut groups = BTreeMap::new();
         for (index, slot) in self.key_states.iter().enumerate() {
@@ -375,8 +378,9 @@ impl Transaction<'_> {
         Ok(statuses)
     }
 
-    /// Finds the right record for each key whose content may be stored elsewhere, because it was written in
-    /// data format 5 or with another secret for hashing IDs. Returns whether the keys must be read again.
+    /// Searches for the current record of each Redis key that may not be in its usual record. That applies to
+    /// keys in the legacy data format (version 5), and to keys that were hashed with an older secret. Returns
+    /// whether any search ran, in which case the keys must be read again.
     async fn resolve_legacy_records(
         &mut self,
         statuses: &[KeyStatus],
@@ -426,8 +430,9 @@ impl Transaction<'_> {
         Ok(KeyView::new(&slot.encoded_record, view, status, principal))
     }
 
-    /// Builds the view of a key that the handler receives. If the key's records from data format 5 were
-    /// searched, applies the status and the deadline limit that the search found.
+    /// Builds the view of a Redis key that is passed to the command's handler. For a key in the legacy data
+    /// format, the view also includes what the search among the key's records found: its status, and the
+    /// latest expiry time for a new record.
     fn key_view_for_handler<'r>(
         &self,
         slot: &'r TransactionKeyState,
@@ -540,9 +545,9 @@ impl Transaction<'_> {
         chunks.into_iter().map(part).collect()
     }
 
-    /// Sends one of the commit requests of a transaction that needs several. If the owner rejects the
-    /// request, sends each write separately to its key's current owner, which checks that the record has not
-    /// changed.
+    /// Sends one commit request of a transaction that was split into several. Other requests may already have
+    /// been applied, so the transaction cannot restart if this one is rejected. Instead, each of its writes
+    /// is then sent separately to the key's current owner, which checks that the record has not changed.
     async fn commit_transaction_part(
         &self,
         (owner, request, ids): (PartitionOwner, OwnerRequest, Vec<String>),

@@ -46,7 +46,7 @@ pub(super) fn malformed_message_error() -> Failure {
     Failure::new(Reason::Internal, "received a malformed message from another node")
 }
 
-/// The kind of `OwnerResponse` that a key operation returns on success.
+/// The kind of `PartitionOwnerResponse` that the sender of a Redis key operation expects on success.
 #[derive(Clone, Copy)]
 pub(super) enum OwnerResponseKind {
     Records,

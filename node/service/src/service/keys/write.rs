@@ -42,9 +42,9 @@ impl UnacknowledgedWrites {
         self.last_log_block = self.last_log_block.max(logged.block_number);
     }
 
-    /// Sets `may_have_lost_ownership` if the write lease expired so long ago that another node could have
-    /// taken over the partition. This happens if the process is paused between the lease check and the write.
-    /// Such a write must not be reported as atomic.
+    /// Flags these writes as possibly not atomic if this node's write lease expired so long ago that another
+    /// node could have taken over the partition. This can happen if the process is paused between the lease
+    /// check and the write.
     pub(super) fn detect_lost_ownership(&mut self, region: &RegionOwnershipView, now: Duration) {
         self.may_have_lost_ownership |=
             now > region.write_lease_deadline().saturating_add(NEIGHBOR_TIMEOUT - LEASE_DURATION);
@@ -135,9 +135,9 @@ impl KeyService {
         Ok(ApplyOutcome::Written)
     }
 
-    /// Adds the key's latest write to `unacknowledged`, so that the response waits for it. A command that
-    /// changes nothing, such as a second `DEL`, still reveals the effect of that write, which may not be
-    /// acknowledged yet.
+    /// Makes the response to a command that wrote nothing wait for the key's most recent write, by adding
+    /// that write to `unacknowledged`. For example, a second `DEL` reveals the effect of the first one, which
+    /// may not be durable yet.
     pub(super) fn track_earlier_writes(&self, key: Key, unacknowledged: &mut UnacknowledgedWrites) {
         let engine = &self.coordinator.engine;
         if let Some(logged) = engine.last_logged_write(&key) {

@@ -11,7 +11,7 @@ use crate::engine::partition::metadata::PartitionMetadata;
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{Store, StoreError, Tree};
 
-/// The number of records to read per scan.
+/// The number of records to read from the store at a time.
 const RECORDS_PER_PAGE: usize = 256;
 
 pub(super) fn rebuild_partition_metadata(

@@ -23,12 +23,13 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::{CheckpointSnapshot, PartitionState};
 use crate::engine::shared::{EngineShared, PartitionCell};
 
-/// The maximum number of checkpoint intervals for which a checkpoint is postponed, regardless of how little
-/// the log has grown.
+/// The maximum number of checkpoint intervals that may pass between two checkpoints. Until then, a node under
+/// load may skip a checkpoint if the log has grown little.
 const POSTPONED_INTERVALS_MAX: u32 = 12;
 
-/// A postponed checkpoint runs once the log has grown by this multiple of the changed records' size. The
-/// factor reflects that writing a byte to the database takes several times as long as writing it to the log.
+/// Under load, a checkpoint runs once the log has grown by this multiple of the size of the changed records.
+/// It does not run sooner, because writing a byte to the database takes several times as long as writing it
+/// to the log.
 const LOG_GROWTH_TO_DIRTY_BYTES_RATIO: u64 = 4;
 
 /// The approximate number of groups into which a checkpoint divides the partitions. The groups are
@@ -43,16 +44,16 @@ const PARTITION_GROUP_DIRTY_BYTES_MIN: usize = 4 << 20;
 #[derive(Default)]
 pub(super) struct CheckpointPacing {
     log_bytes_at_last_checkpoint: u64,
-    /// The total bytes written to the log, as of the end of the previous checkpoint interval.
+    /// The total bytes that had been written to the log when the checkpoint timer last fired.
     log_bytes_at_last_interval: u64,
     intervals_since_checkpoint: u32,
 }
 
 impl EngineShared {
-    /// Returns whether to run a checkpoint now instead of postponing it. Call this once after each checkpoint
-    /// interval.
+    /// Returns whether to run a checkpoint now, or to wait for another interval. Call this once each time the
+    /// checkpoint timer fires.
     ///
-    /// A checkpoint is postponed while it would write much data compared with the log's growth. Otherwise, a
+    /// The checkpoint waits while the changed records are large compared with the log's growth. Otherwise, a
     /// 20-byte change to each of many large sessions would rewrite all of them in every interval.
     pub(super) fn should_checkpoint(&self, pacing: &mut CheckpointPacing) -> bool {
         let written_bytes = self.log.bytes_written_since_startup();
@@ -83,8 +84,8 @@ impl EngineShared {
         }
     }
 
-    /// Writes all changed records to the store and syncs it. Then deletes the log blocks that are no longer
-    /// needed.
+    /// Writes all changed records to the store and syncs it. If the log exceeds its size limit, then deletes
+    /// old log blocks that crash recovery no longer needs.
     pub(super) async fn run_checkpoint(self: &Arc<Self>) -> Result<(), EngineError> {
         let _checkpoint_guard = self.checkpoint_lock.lock().await;
         sojourn_base::debug!("starting a checkpoint");
@@ -123,8 +124,8 @@ impl EngineShared {
         self.truncate_log().await
     }
 
-    /// Takes partitions from `partitions` and snapshots their changed records, until the changes total at
-    /// least `group_bytes`. Returns `None` if no remaining partition has changes.
+    /// Snapshots the changed records of the next partitions that `partitions` yields. Stops once those
+    /// records total at least `group_bytes`. Returns `None` if no remaining partition has changes.
     fn snapshot_next_partition_group<'c>(
         &self,
         partitions: impl Iterator<Item = (Partition, &'c PartitionCell)>,

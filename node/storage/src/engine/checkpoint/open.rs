@@ -131,15 +131,15 @@ impl EngineShared {
     }
 }
 
-/// Returns a time in milliseconds since the Unix epoch. Sessions that expired at or before that time may have
-/// been deleted before this startup.
+/// Returns the latest expiry time that an already deleted session can have, in milliseconds since the Unix
+/// epoch. A session that expired after that time cannot have been deleted yet.
 fn deletion_cutoff_ms(config: &EngineConfig, now_ms: u64) -> u64 {
     now_ms.saturating_sub(config.removal_margin_ms.saturating_add(config.clock_offset_max_ms))
 }
 
-/// Returns a timestamp above all those that this node assigned before a crash, even if the wall clock has
-/// moved backward. That includes the timestamps of unsynced writes, because peers may have received those
-/// writes.
+/// Returns the timestamp from which the hybrid logical clock resumes after a restart. It is above every
+/// timestamp that this node assigned earlier, even if the wall clock has moved backward. It also covers
+/// writes that a crash lost before they were synced, because peers may have received them.
 fn timestamp_floor_after_restart(logged_hlc: u64, config: &EngineConfig) -> u64 {
     match logged_hlc >> 16 {
         _ if sojourn_model::injected_bug!(ClockGoesBackAtStart) => 0,

@@ -14,8 +14,9 @@ use crate::store::{Batch, StoreError, Tree};
 pub(super) struct WrittenDeltas {
     /// The key of each record, and the names of the changed fields that were written for it.
     pub(super) fields_by_record: Vec<(Key, FieldNames)>,
-    /// False if merging a delta into the record's full copy in the store did not reproduce the current
-    /// record. This is checked only if `verify_excerpts` is set.
+    /// Whether every delta, when merged into its record's stored full copy, reproduces the current record.
+    /// This self-check runs only if the `verify_excerpts` test setting is on, and the value is otherwise
+    /// `true`.
     pub(super) passed_verification: bool,
 }
 
@@ -58,7 +59,8 @@ impl EngineShared {
         Ok(WrittenDeltas { fields_by_record, passed_verification })
     }
 
-    /// Returns whether merging `delta` into the stored record reproduces `state`.
+    /// Returns whether merging the changed fields in `delta` into the record that is stored at `store_key`
+    /// yields exactly `state`.
     fn delta_reproduces_state(&self, store_key: &[u8], delta: &Bytes, state: Option<&Bytes>) -> bool {
         // A failed read says nothing about the delta, so it does not count as a mismatch.
         let Ok(Some(base)) = self.store.get(Tree::Records, store_key) else { return true };

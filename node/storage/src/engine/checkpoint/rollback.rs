@@ -8,8 +8,8 @@ use crate::engine::error::EngineError;
 use crate::store::keys::{Incarnation, MetaKey, MetaValue, RestoredSnapshot, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
-/// A high-water mark of the data on a node's disk. Both numbers survive a power loss, so they decrease only
-/// if the disk is restored from a snapshot.
+/// A high-water mark that shows how recent the data on a node's disk is. Its fields survive a power loss, so
+/// they decrease only if the disk is restored from a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskWatermark {
     /// The incarnation (restart counter) of the node's most recent startup on this disk.
@@ -24,8 +24,8 @@ pub struct DiskWatermark {
 pub enum RollbackAction {
     /// Fetch the missing writes from peers, as after any other downtime.
     CatchUpFromPeers,
-    /// Restart with a higher incarnation (restart counter). The node already used the current incarnation, or
-    /// a higher one, after the snapshot was taken. Peers may therefore no longer accept writes under it.
+    /// Restart with a higher incarnation (restart counter). Peers have already seen this node use its current
+    /// incarnation or a higher one, so they may no longer accept its writes.
     RestartWithHigherIncarnation {
         /// The node's incarnation (restart counter) as its peers remember it. The next startup must use a
         /// higher one.
@@ -64,11 +64,11 @@ const OUTDATED_SNAPSHOT_MESSAGE: &str = "it was restored from a snapshot that is
     so it could resurrect deleted keys; empty the data directory and run `sojourn node replace` with this \
     node's name";
 
-/// Reads and clears the marker that says that the disk was restored from a snapshot. The node stores that
-/// marker before it restarts. Fails if the marker says that the snapshot is too old to use.
+/// Reads and clears the on-disk flag that says that the disk was restored from a snapshot. Fails if the flag
+/// says that the snapshot is too old to use.
 ///
-/// Without the marker, the rollback would go unnoticed after the restart, because peers now remember the
-/// restored disk's state.
+/// A node sets the flag when it detects the restore and has to restart. Peers cannot reveal the restore a
+/// second time, because by then they remember the restored disk's state.
 pub(super) fn take_rollback_marker(store: &dyn Store) -> Result<Option<RollbackAction>, StoreError> {
     let Some(RestoredSnapshot { is_outdated }) = RestoredSnapshot::get(store)? else { return Ok(None) };
     if is_outdated {
@@ -85,8 +85,8 @@ fn outdated_snapshot_error() -> StoreError {
 }
 
 impl Engine {
-    /// Returns the disk's current high-water mark. Peers remember it, so that they can later reveal a restore
-    /// from an old snapshot.
+    /// Returns the current incarnation (restart counter) and how far the log is synced. Peers remember these
+    /// values, so that a later restore of this disk from an old snapshot can be detected.
     #[must_use]
     pub fn disk_watermark(&self) -> DiskWatermark {
         DiskWatermark {

@@ -7,7 +7,7 @@ use crate::engine::log::decode_block;
 use crate::store::keys::{BlockKey, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
-/// The number of blocks to read per scan.
+/// The number of log blocks to read from the store at a time.
 const BLOCKS_PER_PAGE: usize = 32;
 
 /// A summary of the log that was found on disk at startup.

@@ -8,8 +8,9 @@ use sojourn_model::session::Session;
 use crate::engine::shared::EngineShared;
 
 impl EngineShared {
-    /// Returns whether the session's retention period has ended on all nodes, so that its record can be
-    /// deleted. Deletion is irreversible, so this returns `false` while this node's clock is unverified.
+    /// Returns whether the session's record can be deleted, because its retention period has ended on every
+    /// node's clock. Deletion is irreversible, so this returns `false` until this node's clock has been
+    /// verified against its peers' clocks.
     pub(in crate::engine) fn can_delete_record(&self, session: &Session, now_ms: u64) -> bool {
         self.has_deadline_passed_on_all_nodes(session.retained_until_ms(), now_ms)
             && self.wall_ms_for_deletion().is_some()

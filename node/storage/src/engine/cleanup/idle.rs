@@ -32,12 +32,13 @@ impl Engine {
         KeyFeed::new(Arc::clone(&self.shared.idle_session_queue))
     }
 
-    /// Returns a session's encoded metadata, which is its state without the content. This also works if this
-    /// node has only some of the session's writes.
+    /// Returns a session's encoded metadata, which is its state without the content. Replicas exchange it to
+    /// agree that a session has exceeded its idle timeout. This also works if this node has only some of the
+    /// session's writes.
     ///
-    /// The metadata is marked as incomplete if the idle timeout was extended after creation and has not run
-    /// out yet. Nodes that run the first Sojourn release know only the original timeout, and the mark stops
-    /// them from ending the session too early.
+    /// Nodes that run the first Sojourn release do not know that an idle timeout can be extended. While an
+    /// extended timeout is still running, the metadata is therefore marked as incomplete, which stops those
+    /// nodes from ending the session early.
     ///
     /// # Errors
     /// Returns the same errors as [`Engine::read`].
@@ -91,9 +92,9 @@ impl EngineShared {
         Ok(SessionView::open(state, &self.decode_limits).map_err(corrupt_record_error)?.without_content())
     }
 
-    /// Returns when the session was last used, if its idle deadline has passed on every node. Returns `None`
-    /// if the session is still valid, if its content was already dropped, or if this node's clock is
-    /// unverified.
+    /// Returns the time of the session's last use, but only if its idle timeout has run out on every node's
+    /// clock. Also returns `None` if the session has already ended, or if this node's clock has not been
+    /// verified against its peers' clocks.
     fn idle_since_ms(&self, session: &Session) -> Option<u64> {
         let now_ms = self.wall_ms_for_deletion()?;
         let body = session.body().filter(|_| !session.has_ended())?;

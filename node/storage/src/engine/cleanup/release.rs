@@ -52,8 +52,8 @@ impl Engine {
         self.shared.partition_cell(partition).is_some_and(|cell| cell.state.lock().has_data())
     }
 
-    /// Estimates the total size of a partition's records in bytes. Returns `None` if too few records are
-    /// cached for an estimate.
+    /// Estimates the total size of a partition's records in bytes, by extrapolating from the cached records.
+    /// Returns `None` if the partition has records, but none of them is cached.
     #[must_use]
     pub fn estimated_partition_bytes(&self, partition: Partition) -> Option<u64> {
         self.shared.partition_cell(partition)?.state.lock().estimated_total_record_bytes()
@@ -91,8 +91,8 @@ impl Engine {
     }
 }
 
-/// Deletes the data of partitions that have moved to other nodes from disk, and logs the result. After a
-/// failure, the deletion resumes at the next startup.
+/// Deletes `partitions` from this node's disk after they have moved to other nodes, and logs the result.
+/// After a failure, the deletion resumes at the next startup.
 pub(in crate::engine) async fn run_released_partition_cleanup(
     shared: Arc<EngineShared>,
     partitions: Vec<Partition>,
@@ -207,8 +207,8 @@ impl EngineShared {
         self.run_store_operation(remove).await
     }
 
-    /// Rewrites the log block `number` without the obsolete entries of partitions that have moved to other
-    /// nodes.
+    /// Rewrites the log block `number` to remove the entries of partitions that have since moved to other
+    /// nodes. `before_block` maps each such partition to the first block that was started after its move.
     async fn delete_obsolete_entries_from_block(
         self: &Arc<Self>,
         number: u64,

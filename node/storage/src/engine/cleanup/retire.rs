@@ -16,8 +16,9 @@ impl Engine {
             .unwrap_or_default()
     }
 
-    /// Removes the past node incarnations in `floors` from a partition's version vector, so that the vector
-    /// does not grow with every restart. The partition's records must already contain all of their writes.
+    /// Removes the given origins (past node incarnations) from a partition's version vector, so that the
+    /// vector does not grow with every restart. The partition's records must already contain all writes from
+    /// those origins.
     pub fn retire_origins(&self, partition: Partition, mut floors: RetiredOrigins) {
         let shared = &self.shared;
         let Some(cell) = shared.partition_cell(partition) else { return };
@@ -42,14 +43,13 @@ impl Engine {
         }
     }
 
-    /// Converts the version vector in a logout receipt to the vector that a replica must reach to have
-    /// applied that logout. The two differ if the receipt names a retired origin (a past node incarnation
-    /// that version vectors no longer list).
+    /// Rewrites the version vector from a logout receipt so that it can be compared with the replicas'
+    /// current vectors. A replica that has reached the returned vector has applied the logout. Only retired
+    /// origins are rewritten: past node incarnations that version vectors no longer list.
     ///
-    /// A write that was lost with its node must never count as applied. For a session, the caller detects
-    /// such a loss from the record, but a global logout's receipt does not identify its record. In the global
-    /// partition, a retired origin therefore stays in the vector unless its write is known to have been
-    /// received.
+    /// A logout that was lost with its node must never count as applied. For a single session, the caller
+    /// detects such a loss by reading the record. A global logout's receipt names no record, so its origin is
+    /// rewritten only if this node is known to have received the logout.
     #[must_use]
     pub fn normalize_receipt_vector(&self, partition: Partition, mut vector: VersionVector) -> VersionVector {
         if let Some(cell) = self.shared.partition_cell(partition) {

@@ -12,13 +12,14 @@ use std::time::Duration;
 pub(in crate::engine) struct SweepSchedule {
     slot_duration_ms: u64,
     partition_count: u64,
-    /// The number of the most recent time slot whose sweep was started. Slots are numbered from the Unix
-    /// epoch.
+    /// The index of the latest time slot in which a partition's expiry scan (sweep) was started. Slot 0
+    /// begins at the Unix epoch.
     last_swept_slot: u64,
 }
 
 impl SweepSchedule {
-    /// Creates a schedule that sweeps each partition once every `round_ms` milliseconds.
+    /// Creates a schedule in which each partition is scanned for expired records once every `round_ms`
+    /// milliseconds.
     pub(in crate::engine) fn new(round_ms: u64, partition_count: usize) -> Self {
         let partition_count = (partition_count as u64).max(1);
         // `next_due_sweep` clamps `last_swept_slot` to the current slot, so the first sweep runs in the following

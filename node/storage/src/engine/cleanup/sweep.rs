@@ -16,14 +16,14 @@ use crate::engine::shared::{EngineShared, PartitionCell};
 /// The action that the periodic expiry scan (the sweep) takes for a record.
 enum SweepAction {
     KeepRecord,
-    /// Ask the other replicas whether they have seen a later use, because the session has exceeded its idle
-    /// timeout on this node.
+    /// The session has exceeded its idle timeout on this node. Ask the other replicas whether it was used
+    /// more recently there.
     ReportIdleSession,
     /// Delete the record, because its retention period has ended on every node.
     DeleteRecord,
 }
 
-/// The number of records that the sweep reads per page.
+/// The number of records that the expiry scan reads at a time.
 const RECORDS_PER_PAGE: usize = 256;
 
 impl EngineShared {

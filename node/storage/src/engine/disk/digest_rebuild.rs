@@ -8,7 +8,7 @@ use sojourn_model::session::Partition;
 use crate::engine::error::EngineError;
 use crate::engine::shared::{EngineShared, PartitionCell};
 
-/// The number of records to read per scan.
+/// The number of records to read and hash at a time.
 const RECORDS_PER_PAGE: usize = 256;
 
 impl EngineShared {

@@ -18,8 +18,9 @@ use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
 
 impl EngineShared {
-    /// Reads a record from the store after a cache miss. `evictions` is the partition's eviction count at the
-    /// time of the miss, which later shows whether the result has become stale.
+    /// Reads a record from the store after a cache miss. `eviction_count_before_read` is returned with the
+    /// record, so that the caller can detect an eviction during the read, which may have made the result
+    /// stale.
     pub(in crate::engine) async fn load_record(
         self: &Arc<Self>,
         key: Key,
@@ -76,7 +77,8 @@ impl EngineShared {
         RecordKey { partition: key.partition(self.config.partition_count), key }
     }
 
-    /// Converts the result of a store read into a `StoreReadOutcome`, and reports the record if it is corrupt.
+    /// Classifies the result of reading a record from the store as intact, absent or corrupt. A corrupt
+    /// record is logged, and queued to be fetched from peers.
     fn classify_read_result(
         &self,
         key: Key,
@@ -90,12 +92,12 @@ impl EngineShared {
         }
     }
 
-    /// Validates a stored record and, if it is large, merges in the changed fields that are stored separately
-    /// (its delta). Blocks on disk I/O.
+    /// Validates a stored record. For a large record, also reads and merges its delta, which stores the
+    /// fields that changed after the record was last written in full. Blocks on disk I/O.
     ///
-    /// A checkpoint may run between reading the record and reading its delta, which makes the result stale.
-    /// That race is harmless, because the caller discards the result if the record is cached or was evicted
-    /// in the meantime. One of the two is true of any record that a checkpoint wrote.
+    /// A checkpoint may rewrite the record between the two reads, which makes the result stale. That is
+    /// harmless: such a record is either still cached or was just evicted, and the caller discards the result
+    /// in both cases.
     fn validate_and_merge_delta(
         &self,
         key: Key,

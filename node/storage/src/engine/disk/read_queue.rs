@@ -11,7 +11,7 @@ use crate::store::StoreError;
 /// The maximum number of threads that read records concurrently.
 const READER_THREADS_MAX: usize = 8;
 
-/// The number of queued reads per running reader thread above which another thread is started.
+/// Another reader thread is started when the queue has more than this many reads per running thread.
 const QUEUED_READS_PER_THREAD_MAX: usize = 8;
 
 /// The record reads that are waiting for a reader thread.

@@ -41,8 +41,8 @@ pub(in crate::engine) fn scan_tolerating_corruption(
     Ok(salvaged)
 }
 
-/// Returns the key of the first entry at or after `from`, whose value must be corrupt. A store scan fails on
-/// such an entry without reporting its key, so this function finds the key by binary search.
+/// Finds the key of a corrupt entry by binary search. The first entry at or after `from` must be the corrupt
+/// one. The search is needed because a store scan fails on such an entry without reporting its key.
 fn first_corrupt_key(
     store: &dyn Store,
     tree: Tree,
@@ -68,7 +68,7 @@ fn first_corrupt_key(
     Ok(key)
 }
 
-/// Returns whether the first corrupt entry at or after `from` has a key that is at most `key`.
+/// Returns whether the first entry in the key range `from..=key` has a corrupt value.
 fn has_corrupt_value_up_to(
     store: &dyn Store,
     tree: Tree,

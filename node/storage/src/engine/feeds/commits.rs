@@ -17,7 +17,7 @@ pub(in crate::engine) struct CommitRingBuffer {
     /// Whether any reader is subscribed. It changes only while `state` is locked.
     has_readers: AtomicBool,
     new_entry_notify: Notify,
-    /// Notified when an entry is added whose writer is waiting for other replicas to confirm it.
+    /// Notified when a write is added that other replicas must confirm.
     urgent_entry_notify: Notify,
     buffered_bytes_max: usize,
 }
@@ -134,8 +134,8 @@ impl CommitFeed {
         }
     }
 
-    /// Waits until a write is committed whose writer needs other replicas to confirm it. Only one reader may
-    /// call this, because each such write wakes only one waiter.
+    /// Waits until this node commits a write that other replicas must confirm. Only one reader may call this,
+    /// because each such write wakes only one waiter.
     pub async fn wait_for_urgent_entry(&self) {
         self.commit_buffer.urgent_entry_notify.notified().await;
     }

@@ -56,8 +56,8 @@ impl Engine {
         self.shared.ended_session_cache.expired_sessions(partition, self.shared.config.partition_count)
     }
 
-    /// Returns the time after which `deleted_expired_sessions` is complete, in milliseconds since the Unix
-    /// epoch. Sessions that expired at or before this time may be missing from it.
+    /// Returns how far back `recently_expired_sessions` is complete, in milliseconds since the Unix epoch.
+    /// That list may lack sessions that expired at or before the returned time.
     #[must_use]
     pub fn expirations_complete_after_ms(&self) -> u64 {
         self.shared.ended_session_cache.expirations_complete_after_ms()
@@ -65,8 +65,8 @@ impl Engine {
 }
 
 impl EndedSessionCache {
-    /// Creates an empty cache of about `bytes_max` bytes. The second argument is the time up to which
-    /// sessions may have expired without being recorded here, in milliseconds since the Unix epoch.
+    /// Creates an empty cache that uses at most about `cached_bytes_max` bytes. Sessions that expired at or
+    /// before `expiry_history_start_ms` may have been deleted before the cache existed.
     pub(in crate::engine) fn new(cached_bytes_max: usize, expirations_complete_after_ms: u64) -> Self {
         Self {
             entries: Mutex::new(EndedSessionCacheState {
@@ -116,8 +116,8 @@ impl EndedSessionCache {
         ended.filter_map(|(key, ended)| Some((*key, ended.expired_at_ms?))).collect()
     }
 
-    /// Returns a time in milliseconds since the Unix epoch. The cache has every deleted session that expired
-    /// after that time, but may lack earlier ones.
+    /// Returns how far back the cache's list of expired sessions is complete, in milliseconds since the Unix
+    /// epoch. The cache may lack sessions that expired at or before the returned time.
     fn expirations_complete_after_ms(&self) -> u64 {
         self.entries.lock().expirations_complete_after_ms
     }

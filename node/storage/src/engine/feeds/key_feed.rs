@@ -9,8 +9,9 @@ use tokio::sync::Notify;
 
 use crate::engine::Engine;
 
-/// The capacity of a key queue. Dropping a key from a full queue is safe, because the key is found again: an
-/// incomplete record by [`Engine::list_partial_record_keys`], and an idle session by the next expiry scan.
+/// The maximum number of keys in a `KeyQueue`. Dropping a key from a full queue is safe, because it is
+/// discovered again later. [`Engine::list_partial_record_keys`] finds incomplete records, and the next expiry
+/// scan finds idle sessions.
 const QUEUED_KEYS_MAX: usize = 16_384;
 
 /// A queue that drops its oldest keys when it is full.
@@ -32,8 +33,9 @@ impl KeyQueue {
     }
 }
 
-/// A subscription to the keys of records that this node must ask other replicas about, because they are
-/// incomplete or appear idle. Each key is delivered to only one reader.
+/// A subscription to the keys of records that need a check with other replicas. These are either records that
+/// lack some writes, or sessions that appear to have exceeded their idle timeout. Each key is delivered to
+/// only one reader.
 #[derive(Debug)]
 pub struct KeyFeed {
     queue: Arc<KeyQueue>,

@@ -21,14 +21,14 @@ pub struct UnreadEntries {
     /// The entries in arrival order. Entries from the same origin (node incarnation) have ascending sequence
     /// numbers.
     pub entries: Vec<LogEntry>,
-    /// For each origin (node incarnation), a sequence number that the reader can skip to. The entries up to
-    /// it were never applied here, because they were invalid or no replica had them.
+    /// The writes that the reader can skip because this node never applied them: they were invalid, or no
+    /// replica had them. Each item is an origin (node incarnation) and the last sequence number to skip.
     pub vacant: Vec<(Origin, u64)>,
-    /// For each origin (node incarnation), a sequence number that the reader must skip to. The writes up to
-    /// it were applied here, but are not in the log.
+    /// The writes that the reader must skip because they are not in the log, although this node applied them.
+    /// Each item is an origin (node incarnation) and the last sequence number to skip.
     pub lost: Vec<(Origin, u64)>,
-    /// The past node incarnations that the partition's version vector no longer lists. This is set only if
-    /// the reader does not know all of them yet, and has read all of their entries in the log.
+    /// The past node incarnations that were removed from the partition's version vector. It is `Some` only if
+    /// some of them are new to the reader, and the reader has already read all of their log entries.
     pub retired_origins: Option<RetiredOrigins>,
 }
 
@@ -48,8 +48,8 @@ impl UnreadEntries {
 struct UnreadEntryLocations {
     /// For each origin (node incarnation), the next consecutive unread entries that share one log block.
     next_run_by_origin: BTreeMap<Origin, ConsecutiveEntries>,
-    /// The ranges to skip and the newly retired origins, which are known without reading a log block. The
-    /// list of entries is still empty.
+    /// The part of the reader's result that is known without reading a log block, such as the sequence
+    /// numbers to skip. Its `entries` are filled in later.
     partial_result: UnreadEntries,
 }
 
@@ -72,8 +72,9 @@ impl Engine {
         self.shared.log.entries_after(position, items_max)
     }
 
-    /// Waits until the log has an entry after `position`, or until [`Self::out_of_band_vector_change_count`]
-    /// differs from `known_change_count`.
+    /// Waits until the log has an entry after `position`, or until a version vector changes without a log
+    /// entry. `known_change_count` is the caller's last reading of
+    /// [`Self::vector_changes_without_log_entry`].
     pub async fn wait_for_log_change(&self, position: LogPosition, known_change_count: u64) {
         loop {
             let appended = self.shared.log.wait_for_append();
@@ -136,7 +137,8 @@ impl Engine {
 }
 
 impl EngineShared {
-    /// Counts a version vector change that has no log entry, and wakes the log's readers.
+    /// Reports that a partition's version vector has changed although no log entry was appended. Increments
+    /// the counter of such changes, and wakes the log's readers.
     pub(in crate::engine) fn notify_out_of_band_vector_change(&self) {
         self.out_of_band_vector_change_count.fetch_add(1, Ordering::AcqRel);
         self.log.wake_log_readers();

@@ -19,7 +19,7 @@ use crate::engine::codec::{MalformedDataError, put_length_prefixed, put_number, 
 const BLOCK_FORMAT_VERSION: u8 = 1;
 const NEEDS_CONFIRMATION_FLAG: u8 = 1;
 const CHECKSUM_BYTES: usize = 8;
-/// The memory that a [`LogEntry`] uses in addition to its fragment, in bytes.
+/// The memory that a [`LogEntry`] uses in addition to its encoded payload, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 
 /// One write to one session, in the form in which it is logged and replicated.
@@ -53,8 +53,8 @@ impl LogEntry {
         self.as_view().memory_bytes()
     }
 
-    /// Returns whether this entry may be sent ahead of bulk data. Session revocations are urgent, and so are
-    /// writes that wait for other replicas to confirm them, which include all global logouts.
+    /// Returns whether replication may send this entry ahead of bulk data. That is true for a session
+    /// revocation, and for any write that waits for other replicas to confirm it, such as a global logout.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         self.ack || is_revocation(&self.fragment)
@@ -148,8 +148,8 @@ impl LogBlock {
         self.memory_bytes += entry.memory_bytes();
     }
 
-    /// Finishes this block and returns it without spare capacity. `self` becomes the next, empty block, and
-    /// keeps its buffer.
+    /// Returns a finished copy of this block, and resets `self` to an empty block with the next number.
+    /// `self` reuses its buffer, and the copy has no spare capacity.
     pub(super) fn finish_and_start_next(&mut self) -> Self {
         let closed = self.clone();
         self.encoded_entries.clear();

@@ -28,7 +28,8 @@ struct IndexSpan {
     base_block_number: u64,
     /// The number of entries in the span, which is at least 1.
     entry_count: u8,
-    /// Whether the span's first entry was appended after the entry with the preceding sequence number.
+    /// Whether the span's first entry was logged in sequence order. If its sequence number is `n`, this is
+    /// true when entry `n - 1` was already in the log.
     was_appended_in_order: bool,
     /// Each entry's block number minus `base_block_number`. The offsets never decrease.
     block_offsets: [u16; SPAN_ENTRIES_MAX],
@@ -45,7 +46,8 @@ impl IndexSpan {
         (self.first_seq..=self.last_seq()).zip(blocks)
     }
 
-    /// Appends an entry to the span. Returns false if the entry needs a new span.
+    /// Appends an entry to the span. Returns false if the span is full, if `seq` is not the next sequence
+    /// number, or if `block` cannot be stored as the next offset.
     fn try_push(&mut self, seq: u64, block: u64) -> bool {
         let count = usize::from(self.entry_count);
         let distance =
@@ -107,7 +109,8 @@ impl LogIndex {
         }
     }
 
-    /// Prefetches the part of the index that the next entry from `origin` will update into the CPU cache.
+    /// Prefetches the newest index span of `origin` into the CPU cache, because that origin's next log entry
+    /// will update it.
     pub(in crate::engine) fn prefetch_newest_span(&self, origin: &Origin) {
         if let Some(newest) = self.spans_by_origin.get(origin).and_then(VecDeque::back) {
             prefetch_index::prefetch_index(std::slice::from_ref(newest), 0);
@@ -137,8 +140,8 @@ impl LogIndex {
         })
     }
 
-    /// Returns the first entries from `origin` whose sequence numbers are `seq` or higher, as far as they are
-    /// consecutive and share a log block.
+    /// Returns the first run of entries from `origin` that starts at sequence number `seq` or later. A run's
+    /// entries have consecutive sequence numbers and are in the same log block.
     pub(in crate::engine) fn first_entry_run_from_seq(
         &self,
         origin: &Origin,

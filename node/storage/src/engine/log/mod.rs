@@ -30,8 +30,9 @@ use crate::engine::error::EngineError;
 use crate::store::keys::{BlockKey, StoreKey};
 use crate::store::{Store, StoreError, Tree};
 
-/// The number of queued log blocks at which the writer is woken early, without waiting for its periodic sync
-/// or for a caller that needs a write. Waking it for every block would cost two thread switches each time.
+/// The log writer is woken early once this many full blocks are queued. Otherwise, it wakes only for its
+/// periodic sync, or when a caller waits for it. Waking it for every block would cost two thread switches
+/// each time.
 const QUEUED_BLOCKS_TO_WAKE_WRITER: usize = 4;
 
 /// How far the log writer has written and synced the log. Callers watch this to learn when their entries are
@@ -121,9 +122,9 @@ impl ReplicationLog {
 
     /// Appends an entry whose timestamp is `hlc`, and returns the number of the block that contains it.
     ///
-    /// Each block header stores the highest timestamp so far. A timestamp above `hlc_max` came from a wrong
-    /// clock, and is not carried forward into later headers. Otherwise, every restart would wait for the wall
-    /// clock to reach that timestamp.
+    /// Each block header stores the highest timestamp so far. `hlc_max` is the highest plausible timestamp,
+    /// and anything above it came from a wrong clock. Such a timestamp is not copied into later block
+    /// headers, because every restart would then wait for the wall clock to reach it.
     pub(super) fn append(&self, entry: LogEntryView<'_>, hlc: u64, hlc_max: u64) -> Result<u64, EngineError> {
         let mut log_state = self.state.lock();
         if log_state.has_failed {
@@ -237,8 +238,8 @@ impl ReplicationLog {
         }
     }
 
-    /// Returns the number of the newest log block that contains entries. If the log has no entries, returns
-    /// the number just before that of the block that is being filled.
+    /// Returns the number of the newest log block that contains entries. If the block that is being filled is
+    /// still empty, that is the block before it.
     pub(super) fn newest_block_number(&self) -> Option<u64> {
         let log_state = self.state.lock();
         if log_state.open_block.is_empty() {

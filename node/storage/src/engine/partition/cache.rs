@@ -26,8 +26,8 @@ pub(super) struct CacheSlot {
     pub(super) is_dirty: bool,
     /// Whether the record was accessed since the CLOCK eviction algorithm last examined it.
     pub(super) is_recently_used: bool,
-    /// Whether the partition's digest still lacks this record's hash. Hashing is postponed for records that
-    /// are large or change repeatedly, because the digest is not needed after every change.
+    /// Whether this record's hash has yet to be added to the partition's digest. A record that is large or
+    /// changes repeatedly is hashed only when the digest is next needed, instead of after every change.
     pub(super) is_hash_pending: bool,
 }
 
@@ -38,8 +38,8 @@ impl CacheSlot {
 }
 
 impl PartitionState {
-    /// Returns the memory used by all cached records, and by those that are waiting for a checkpoint (the
-    /// dirty records), in bytes.
+    /// Returns two sizes in bytes: the memory used by all cached records, and the part of it used by dirty
+    /// records (those that are waiting for a checkpoint).
     ///
     /// Records that the running checkpoint is writing do not count as dirty. If they did, large records could
     /// use up `dirty_bytes_max` while they are written, and checkpoints would run back to back.
@@ -57,8 +57,8 @@ impl PartitionState {
         self.eviction_history.total_evictions()
     }
 
-    /// Returns whether a record in the key range `(after, end]` may have been evicted since `eviction_count`
-    /// returned `evictions`.
+    /// Returns whether a record in the key range `(after, end]` may have been evicted since the partition's
+    /// eviction count was `earlier_eviction_count`.
     pub(in crate::engine) fn may_have_evicted_in_range(
         &self,
         after: Option<Key>,
@@ -74,8 +74,8 @@ impl PartitionState {
         self.cache_slots.prefetch(key);
     }
 
-    /// Loads the partition's bookkeeping that the next write from `origin` will update into the CPU cache.
-    /// The record itself is not loaded.
+    /// Prefetches the counters and the log index entry that the next write from `origin` will update, so that
+    /// they are in the CPU cache. The record itself is not prefetched.
     pub(in crate::engine) fn prefetch_for_write(&self, origin: &Origin) {
         self.log_index.prefetch_newest_span(origin);
         // `black_box` keeps the compiler from removing these reads, whose only purpose is to load the cache
@@ -127,8 +127,8 @@ impl PartitionState {
         slot.memory_bytes()
     }
 
-    /// Returns the cached records whose keys are greater than `after`, in key order. A state of `None` means
-    /// that the record does not exist. It overrides any copy in the store, which may not be deleted yet.
+    /// Returns the cached records whose keys are greater than `after`, in key order. A value of `None` means
+    /// that the record does not exist, even if the store still has an old copy of it.
     pub(in crate::engine) fn cached_records_after(
         &self,
         after: Option<Key>,

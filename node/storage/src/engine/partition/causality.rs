@@ -53,9 +53,9 @@ impl PartitionState {
                 .is_some_and(|unconfirmed| self.received_dots.has_received_all(&unconfirmed, now_ms))
     }
 
-    /// Tracks the writes that merging a peer's full state brought into the record at `key`. The first of
-    /// `vectors` covers the writes that the state definitely contains, and the second covers those that it
-    /// may contain.
+    /// Remembers the writes in a peer's copy of the record at `key`, so that causal tokens include them until
+    /// their log entries arrive. `vectors` is a pair: the writes that the copy definitely contains, and the
+    /// writes that it may contain.
     pub(in crate::engine) fn track_merged_peer_state(
         &mut self,
         key: Key,
@@ -70,8 +70,9 @@ impl PartitionState {
         );
     }
 
-    /// Tracks the writes in a batch of records that a peer has copied to this node. Call this before merging
-    /// the batch. `seen` covers all writes that the records may contain.
+    /// Remembers the writes in a batch of records from a peer, so that causal tokens include them until their
+    /// log entries arrive. Call this before merging the batch. `possible_writes` covers every write that the
+    /// batch may contain.
     pub(in crate::engine) fn track_incoming_transfer(&mut self, seen: &VersionVector, now: Duration) {
         self.writes_ahead_of_log.track_transfer(seen, self.received_dots.contiguous_vector(), now);
     }

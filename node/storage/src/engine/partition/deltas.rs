@@ -16,7 +16,8 @@ use sojourn_model::session::{Key, Name, Session};
 /// The parts of a record that have changed since it was last written in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::engine) enum ChangeScope {
-    /// Only the named fields have changed, apart from the session's time of last use.
+    /// The named fields have changed. The session's time of last use may have changed too, but nothing else
+    /// has.
     Fields(FieldNames),
     /// The change cannot be stored as a set of changed fields, so the record must be written in full.
     WholeRecord,
@@ -53,8 +54,9 @@ impl Default for ChangeScope {
 }
 
 impl ChangeScope {
-    /// Returns which parts of `record` the write `fragment` changes. For a record smaller than
-    /// `base_bytes_min`, returns `WholeRecord`, because small records are always written in full.
+    /// Returns the parts of `record` that a write changes. `fragment` is a partial session that contains only
+    /// that write's changes. Returns `WholeRecord` for a record smaller than `base_bytes_min`, because small
+    /// records are always written in full.
     pub(in crate::engine) fn for_write(
         fragment: &Session,
         record: Option<&Bytes>,
@@ -109,8 +111,8 @@ impl FieldNames {
 }
 
 impl RecordDeltaState {
-    /// Returns the delta state of a record that has no unsaved changes. `delta` contains the changed fields
-    /// that are stored next to the record's full copy, if there are any.
+    /// Creates the change tracking state for a record that has no unsaved changes. `delta` is the record's
+    /// stored delta, if it has one: the fields that changed after it was last written in full.
     pub(in crate::engine) fn from_stored_delta(delta: Option<&Session>) -> Self {
         Self {
             change_scope: delta.map_or_else(ChangeScope::default, ChangeScope::from_fragment),
@@ -120,8 +122,8 @@ impl RecordDeltaState {
 }
 
 impl DeltaTracker {
-    /// Starts tracking a record that was loaded from the store. Does nothing if `delta_state` is `None`,
-    /// which means that the record is small.
+    /// Starts tracking the changed fields of a large record that was loaded from the store. For a small
+    /// record, `delta_state` is `None` and nothing is tracked.
     pub(super) fn track_loaded_record(&mut self, key: Key, delta_state: Option<RecordDeltaState>) {
         if let Some(delta_state) = delta_state {
             self.delta_state_by_key.insert(key, delta_state);
@@ -159,8 +161,8 @@ impl DeltaTracker {
         self.delta_state_by_key.remove(key);
     }
 
-    /// Returns how a record differs from its full copy in the store, for the checkpoint that is starting.
-    /// Changes from now on are tracked for the next checkpoint.
+    /// Takes the tracked changes of the record at `key`, so that a checkpoint can write them. If `is_large`
+    /// is true, starts tracking the record again for the next checkpoint.
     pub(super) fn take_state_for_checkpoint(&mut self, key: Key, is_large: bool) -> Option<RecordDeltaState> {
         let taken = self.delta_state_by_key.remove(&key);
         // Assume that the checkpoint writes the record in full. If it writes a delta instead,
@@ -171,7 +173,8 @@ impl DeltaTracker {
         taken
     }
 
-    /// Notes that a checkpoint wrote only the fields in `fields` (a delta) instead of the whole record.
+    /// Updates a record's tracking after a checkpoint has written only its changed `fields` (a delta). Those
+    /// fields stay marked as changed, because the next delta replaces this one.
     pub(super) fn on_delta_written(&mut self, key: &Key, fields: FieldNames) {
         let Some(delta_state) = self.delta_state_by_key.get_mut(key) else { return };
         delta_state.has_stored_delta = true;

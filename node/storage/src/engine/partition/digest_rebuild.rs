@@ -6,8 +6,8 @@ use sojourn_model::session::Key;
 
 use crate::engine::digest::PartitionDigest;
 
-/// The progress of recomputing a partition's digest. It includes the current state of all records up to
-/// `last_scanned_key`.
+/// A partition digest that is being recomputed by scanning the records in key order. So far, it covers the
+/// records up to `last_scanned_key`.
 ///
 /// A rebuild is needed after a record is lost on disk. The old digest still includes that record's hash,
 /// which cannot be subtracted without the lost state.

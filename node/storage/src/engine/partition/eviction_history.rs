@@ -18,8 +18,7 @@ pub(super) struct EvictionHistory {
 }
 
 impl EvictionHistory {
-    /// Creates an empty history whose eviction count starts at `count`. The keys of those earlier evictions
-    /// are unknown.
+    /// Creates a history that counts `total_evictions` earlier evictions, but remembers none of their keys.
     pub(super) fn with_eviction_count(total_evictions: u64) -> Self {
         Self { evicted_keys: VecDeque::new(), total_evictions }
     }
@@ -54,7 +53,7 @@ mod tests {
         let mut evicted = EvictionHistory::with_eviction_count(5);
         assert!(
             !evicted.may_have_evicted_since(5, |_| true) && evicted.may_have_evicted_since(4, |_| false),
-            "nobody knows"
+            "evictions from before the history must match any key"
         );
         for number in 0..REMEMBERED_EVICTIONS_MAX as u64 {
             evicted.add_evicted_key(key(number));

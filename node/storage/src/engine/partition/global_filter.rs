@@ -77,14 +77,16 @@ impl GlobalPartitionFilter {
         self.revision_counters[key_hash(key) % REVISION_COUNTER_COUNT].fetch_add(1, SeqCst);
     }
 
-    /// Increments every revision counter. This is needed when the partition drops all of its records.
+    /// Signals that every record may have changed, by incrementing all change counters. This is needed when
+    /// the partition drops all of its records.
     pub(super) fn bump_all_revisions(&self) {
         for revision in &self.revision_counters {
             revision.fetch_add(1, SeqCst);
         }
     }
 
-    /// Marks the filter as covering all records, so that it can start ruling keys out.
+    /// Marks the Bloom filter as complete, once every record on disk has been scanned. Until then,
+    /// `may_contain_logout` returns true for every key.
     pub(super) fn mark_all_records_added(&self) {
         self.covers_all_records.store(true, SeqCst);
     }

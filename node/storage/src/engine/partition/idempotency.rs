@@ -80,11 +80,12 @@ struct RememberedWrite {
 /// about 60 bytes per entry.
 #[derive(Debug)]
 pub(in crate::engine) struct IdempotencyCache {
-    /// The remembered writes, oldest first.
+    /// The saved outcomes of recent writes, oldest first.
     entries: VecDeque<RememberedWrite>,
-    /// The serial number of the oldest entry. Serial numbers wrap around.
+    /// The serial number of the oldest cache entry. Entries are numbered consecutively as they are inserted,
+    /// and the numbers wrap around.
     oldest_entry_serial: u32,
-    /// The entries' serial numbers, indexed by request hash.
+    /// A hash index that maps a request hash to the serial number of its cache entry.
     ///
     /// The table is never iterated, so its order cannot affect determinism. A client that provokes hash
     /// collisions can at worst make a lookup compare every entry once.

@@ -44,8 +44,8 @@ impl PartitionKeyRange {
     }
 }
 
-/// Divides the interval from 0 to 1 into `count` equal parts. Returns the index of the part that contains
-/// `fraction`, and the relative position within that part. Fractions are in units of 2^-64.
+/// Multiplies `fraction`, which is between 0 and 1, by `count`. Returns the integer part as an index below
+/// `count`, and the remaining fraction. Fractions are fixed-point numbers in units of 2^-64.
 fn locate_in_equal_parts(fraction: u64, count: usize) -> (usize, u64) {
     let scaled = u128::from(fraction) * count as u128;
     ((scaled >> 64) as usize, scaled as u64)
@@ -55,7 +55,8 @@ fn locate_in_equal_parts(fraction: u64, count: usize) -> (usize, u64) {
 #[derive(Debug)]
 pub(super) struct SortedKeyMap<V> {
     key_range: PartitionKeyRange,
-    /// The sorted buckets, in key order. There is always at least one.
+    /// The entries, divided into buckets of adjacent keys. Both the buckets and their entries are in key
+    /// order. There is always at least one bucket.
     buckets: Vec<Vec<(Key, V)>>,
     len: usize,
 }

@@ -15,16 +15,16 @@ pub(in crate::engine) enum CacheLookup {
     /// The local copy of the record was lost, for example to disk corruption. The record must not be used
     /// until its full state is fetched from a peer.
     Quarantined,
-    /// The record must be read from the store. `eviction_count` is the partition's eviction count at the time
-    /// of the miss, which later shows whether that read has become stale.
+    /// The record is not cached, and must be read from the store. The partition's current eviction count is
+    /// included, so that the caller can detect an eviction during that read, which may make its result stale.
     CacheMiss { eviction_count: u64 },
 }
 
 /// The result of reading a record from the store.
 #[derive(Debug, Clone)]
 pub(in crate::engine) enum StoreReadOutcome {
-    /// A valid record, with its encoded state. For a large record, the second field says which of its fields
-    /// are stored separately from its last full copy.
+    /// The record is valid. The first field is its encoded state. The second is set only for a large record,
+    /// and lists the fields that changed after the record was last written in full.
     Intact(Bytes, Option<RecordDeltaState>),
     Absent,
     /// The stored bytes are not a valid record.
@@ -36,6 +36,7 @@ pub(in crate::engine) enum StoreReadOutcome {
 pub(in crate::engine) struct LoadedRecord {
     pub(in crate::engine) key: Key,
     pub(in crate::engine) read_outcome: StoreReadOutcome,
-    /// The partition's eviction count before the read started.
+    /// The number of records that the partition had evicted when the read started. If this record was evicted
+    /// after that, the result may be stale.
     pub(in crate::engine) eviction_count_before_read: u64,
 }

@@ -39,8 +39,8 @@ pub(in crate::engine) enum StoredPartition {
     },
 }
 
-/// Encodes the marker that replaces a partition's metadata on disk once the partition has moved to other
-/// nodes.
+/// Encodes the placeholder that is stored instead of a partition's metadata after the partition has moved to
+/// other nodes. The partition's entries in log blocks before `before_block` are obsolete.
 pub(in crate::engine) fn encode_release_marker(before_block: u64) -> Vec<u8> {
     let mut out = vec![FORMAT_VERSION_RELEASE_MARKER];
     put_number(&mut out, before_block);

@@ -50,7 +50,8 @@ use metadata::PartitionMetadata;
 use stored_keys::StoredKeyFilter;
 use vectors::ReceivedDots;
 
-/// The record size in bytes from which hashing is postponed until the partition's digest is requested.
+/// A record of at least this many bytes is not hashed after every change. It is hashed only when the
+/// partition's digest is next requested.
 const LAZY_HASH_RECORD_BYTES_MIN: usize = 4 << 10;
 
 /// The in-memory state of one partition.
@@ -81,9 +82,9 @@ pub(super) struct PartitionState {
     is_metadata_dirty: bool,
     /// The keys of records whose full state must be fetched from a peer.
     partial_record_keys: BTreeSet<Key>,
-    /// The records whose local copy may have been lost, for example to disk corruption. Each key maps to the
-    /// writes that the partition had received when the loss was detected. A peer's copy must include those
-    /// writes to repair the record.
+    /// The records that need repair because their local copy may have been lost, for example to disk
+    /// corruption. Each key maps to a version vector of the writes that a peer's copy must contain to replace
+    /// the lost one.
     lost_writes_by_key: BTreeMap<Key, VersionVector>,
     digest: PartitionDigest,
     /// The keys of the records whose hashes are not yet included in `digest`. These records cannot be
@@ -103,9 +104,9 @@ pub(super) struct PartitionState {
     writes_ahead_of_log: WritesAheadOfLog,
     pub(super) log_index: LogIndex,
     pub(super) idempotency_window: IdempotencyCache,
-    /// The last sequence number that this node had assigned in the partition before the partition moved to
-    /// other nodes, or 0 if it has not moved since startup. It prevents reusing a number if the partition
-    /// comes back.
+    /// The last sequence number that this node assigned to a write before the partition moved to other nodes.
+    /// It is 0 if the partition has not moved since startup. If the partition comes back, numbering continues
+    /// from here, so that no write ID is reused.
     last_seq_at_release: u64,
     pending_cleanup: Option<released::PendingReleaseCleanup>,
 }
@@ -153,8 +154,8 @@ impl PartitionState {
         }
     }
 
-    /// Marks this as the global partition, which stores policies and global logouts, and returns a new
-    /// lock-free summary of it. Call this before any record changes.
+    /// Creates and returns the lock-free filter that requests use to check for global logouts and policy
+    /// changes. Call this only on the global partition, and before any record changes.
     pub(super) fn init_global_partition_filter(&mut self) -> Arc<GlobalPartitionFilter> {
         let filter = self.global_partition_filter.insert(Arc::default());
         self.partial_record_keys.iter().for_each(|key| filter.add_incomplete_record(key));
@@ -168,7 +169,7 @@ impl PartitionState {
         self.digest.records
     }
 
-    /// Returns the partition's digest, after hashing the records whose hashing was postponed.
+    /// Returns the partition's digest. First hashes any changed records that the digest does not include yet.
     pub(super) fn digest(&mut self) -> PartitionDigest {
         for key in std::mem::take(&mut self.keys_pending_hash) {
             let Some(slot) = self.cache_slots.get_mut(&key) else { continue };
@@ -191,9 +192,9 @@ impl PartitionState {
         slot.encoded_record.as_ref()
     }
 
-    /// Looks up a record in the cache. `loaded` is the result of reading the record from the store after an
-    /// earlier cache miss. If the record is still not cached, that result is cached and returned, unless it
-    /// may be stale.
+    /// Looks up a record in the cache. After a cache miss, the caller reads the record from the store and
+    /// calls this again with the result in `loaded`. That result is then cached and returned, unless the
+    /// cache already has the record or the result may be stale.
     pub(super) fn look_up_record(&mut self, key: &Key, loaded: Option<&LoadedRecord>) -> CacheLookup {
         if let Some(slot) = self.cache_slots.get_mut(key) {
             slot.is_recently_used = true;
@@ -352,9 +353,8 @@ impl PartitionState {
         }
     }
 
-    /// Activates the rebuilt Bloom filter of stored keys, so that lookups of keys that are not in it skip the
-    /// disk. Call this only after a full scan of the cache and the store that started after
-    /// `begin_key_filter_rebuild`.
+    /// Switches lookups to the rebuilt Bloom filter of stored keys, which lets them skip the disk for absent
+    /// keys. Call this only after `begin_key_filter_rebuild` and a subsequent scan of all records.
     pub(super) fn finish_key_filter_rebuild(&mut self) {
         self.stored_key_filter.finish_rebuild();
         self.global_partition_filter.iter().for_each(|filter| filter.mark_all_records_added());
@@ -375,8 +375,8 @@ impl PartitionState {
         self.keys_with_unlogged_writes.contains(key)
     }
 
-    /// Notes that the log block `block` contains a write that is not checkpointed yet, so that log truncation
-    /// keeps the block.
+    /// Prevents the log block `block` from being deleted until a checkpoint has stored this partition's
+    /// writes in it.
     pub(super) fn retain_block_until_checkpoint(&mut self, block: u64) {
         self.oldest_uncheckpointed_block.get_or_insert(block);
         self.is_metadata_dirty = true;

@@ -27,9 +27,9 @@ impl PartitionState {
         self.update_cache_slot(key, |_| None);
     }
 
-    /// Marks a record as lost, because the peer that copied this partition to this node did not have the
-    /// record's full state. Another peer's copy can repair the record only if it contains all writes that
-    /// this partition has received, and all writes in `vector`.
+    /// Marks a record as lost and in need of repair. Call this when a peer copies the partition to this node,
+    /// but has no complete copy of that record. A replacement must contain all writes in `vector`, and all
+    /// writes that this partition has received.
     pub(in crate::engine) fn mark_missing_from_transfer(&mut self, key: Key, vector: &VersionVector) {
         let seen = self.received_dots.highest_received_seqs();
         self.lost_writes_by_key.entry(key).or_insert(seen).merge(vector.clone());
@@ -38,20 +38,20 @@ impl PartitionState {
         self.mark_metadata_changed();
     }
 
-    /// Notes that a record no longer needs to be fetched, because a peer's full state added nothing to it.
-    /// Does nothing if the record's local copy was lost.
+    /// Removes a record from the set of records that must be fetched from a peer. Call this when a peer's
+    /// complete copy turned out to add nothing to the local one. Does nothing if the local copy was lost.
     pub(in crate::engine) fn mark_record_complete(&mut self, key: &Key) {
         if !self.lost_writes_by_key.contains_key(key) && self.partial_record_keys.remove(key) {
             self.mark_metadata_changed();
         }
     }
 
-    /// Returns whether a peer's state, which contains all writes in `covered`, may be merged into the record
-    /// at `key`. That is always true unless the local copy was lost. If a lost record may be restored, its
-    /// lost mark is cleared.
+    /// Returns whether a peer's copy of the record at `key` may be merged. `covered` is the version vector of
+    /// the writes that the copy is guaranteed to contain.
     ///
-    /// Only a state that has all the lost writes may restore the record. No peer would resend a missing
-    /// write, because this node's version vector already includes it.
+    /// The copy is always accepted, unless the local record was lost. In that case, the copy must contain
+    /// every lost write, and the record then stops counting as lost. A write that the copy lacks would never
+    /// be resent, because this node's version vector already includes it.
     pub(in crate::engine) fn try_accept_peer_state(
         &mut self,
         key: &Key,
@@ -68,9 +68,11 @@ impl PartitionState {
         true
     }
 
-    /// Returns whether the record's local copy was lost, and `vector` covers every write that the copy may
-    /// have contained. That includes writes whose log entries have not arrived yet, because one of them may
-    /// have revoked the session.
+    /// Returns whether `vector` covers every write that the lost local copy of a record may have contained.
+    /// Returns `false` if the record at `key` was not lost.
+    ///
+    /// Writes whose log entries have not arrived yet count too, because one of them may have revoked the
+    /// session.
     pub(in crate::engine) fn are_lost_writes_covered(
         &mut self,
         key: &Key,

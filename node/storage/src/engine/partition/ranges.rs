@@ -11,7 +11,8 @@ use crate::engine::codec::{ByteReader, MalformedDataError, put_number, put_origi
 /// incarnation). Adjacent ranges are always merged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct DotRanges {
-    /// For each origin, a map from the first sequence number of each range to its last.
+    /// The sequence number ranges of each origin (node incarnation). The inner map's key is a range's first
+    /// number, and its value is the last.
     ranges_by_origin: BTreeMap<Origin, BTreeMap<u64, u64>>,
     range_count: usize,
 }
@@ -43,7 +44,7 @@ impl DotRanges {
         })
     }
 
-    /// Returns each origin's highest sequence number.
+    /// Returns the highest sequence number in the set for each origin (node incarnation).
     pub(super) fn highest_seq_per_origin(&self) -> impl Iterator<Item = (Origin, u64)> {
         self.ranges_by_origin
             .iter()
@@ -103,8 +104,8 @@ impl DotRanges {
         }
     }
 
-    /// Extends a gapless run of sequence numbers that ends at `prefix_end`. Removes each range of `origin`
-    /// that overlaps or directly follows the run, and returns the run's new end.
+    /// Extends the gapless sequence `1..=prefix_end` with the ranges of `origin` that overlap or directly
+    /// follow it. Removes those ranges from the set, and returns the new last number of the sequence.
     pub(super) fn extend_contiguous_prefix(&mut self, origin: Origin, mut prefix_end: u64) -> u64 {
         while let Some((first, last)) = self.ranges_by_origin.get(&origin).and_then(BTreeMap::first_key_value)
         {
@@ -119,7 +120,8 @@ impl DotRanges {
         prefix_end
     }
 
-    /// Removes the first range in sort order, which is the lowest range of the lowest origin.
+    /// Removes one range from the set: the one with the lowest sequence numbers, from the origin that sorts
+    /// first.
     pub(super) fn remove_lowest_range(&mut self) {
         let lowest = self.lowest_range_per_origin().next();
         if let Some((origin, first, _)) = lowest {

@@ -51,8 +51,8 @@ impl PartitionState {
         self.pending_cleanup = Some(PendingReleaseCleanup { obsolete_before_block, blocks_to_rewrite });
     }
 
-    /// Creates the state, at startup, of a partition that has moved to other nodes but still has data on this
-    /// disk.
+    /// Creates the empty state for a partition that has moved to other nodes. This is used at startup if the
+    /// partition's old data is not yet deleted from this disk.
     pub(in crate::engine) fn new_released(
         range: PartitionKeyRange,
         window: IdempotencyCache,
@@ -76,8 +76,8 @@ impl PartitionState {
         leftovers.map(|leftovers| leftovers.blocks_to_rewrite.insert(block)).is_some()
     }
 
-    /// Marks the partition as ready to store data again. Call this once the data from before it moved to
-    /// other nodes is deleted from the disk.
+    /// Marks the partition as ready to store data again. Call this after the partition has moved to other
+    /// nodes, once its old data is deleted from this disk.
     pub(in crate::engine) fn finish_release_cleanup(&mut self) {
         self.pending_cleanup = None;
     }

@@ -101,8 +101,9 @@ impl PartitionState {
         }
     }
 
-    /// Marks the records that were merged from peers as durable, now that the checkpoint is synced. A record
-    /// that has changed again must wait for the next checkpoint.
+    /// Clears the marks on records whose changes only a checkpoint could make durable, now that the
+    /// checkpoint is synced. These are records into which a peer's copy was merged without a log entry. A
+    /// record that has changed again keeps its mark.
     pub(in crate::engine) fn on_checkpoint_synced(&mut self) {
         self.keys_with_unlogged_writes
             .retain(|key| self.cache_slots.get_mut(key).is_some_and(|slot| slot.is_dirty));

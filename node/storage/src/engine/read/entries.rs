@@ -35,10 +35,12 @@ pub struct LogPage {
     /// The entries, in ascending sequence order within each requested range. A sequence number is left out
     /// only if its entry was invalid or no replica had it.
     pub entries: Vec<LogEntry>,
-    /// The last sequence number that was read from each requested range. Ranges from which nothing was read
-    /// are left out.
+    /// The sequence number up to which each requested range has been read. If this node has received no entry
+    /// of a range, the value is that range's `last_seq`. Other ranges from which nothing was read are left
+    /// out.
     pub last_seq_read: BTreeMap<(Partition, Origin), u64>,
-    /// The partitions in which a requested entry was applied to the records, but is no longer in the log.
+    /// The partitions for which some requested entries cannot be returned, because the log no longer has
+    /// them.
     pub truncated_partitions: Vec<Partition>,
     /// Whether the page reached its size limit, so that more entries may remain.
     pub is_full: bool,
@@ -54,8 +56,8 @@ struct LogPageBuilder<'a> {
     next_entries_by_block: BTreeMap<u64, NextEntriesByOrigin>,
 }
 
-/// For each partition and origin, the consecutive entries to read next, and the last sequence number that was
-/// requested.
+/// Maps each requested range, identified by its partition and origin (node incarnation), to a pair: the
+/// entries to read next, and the range's last sequence number.
 type NextEntriesByOrigin = BTreeMap<(Partition, Origin), (ConsecutiveEntries, u64)>;
 
 impl Engine {
@@ -86,8 +88,9 @@ impl Engine {
 }
 
 impl LogPageBuilder<'_> {
-    /// Looks up the first entries of a range in the log index, and queues them under their log block. Reports
-    /// the partition as truncated if the log no longer has them.
+    /// Schedules the next entries of a requested range for reading, after finding their log block in the
+    /// index. If the log no longer has those entries, adds the partition to the page's
+    /// `partitions_with_truncated_log`.
     fn queue_next_entries(&mut self, LogRange { partition, origin, after_seq, last_seq }: LogRange) {
         let Some(cell) = self.shared.partition_cell(partition) else {
             return self.page.truncated_partitions.push(partition);
@@ -114,8 +117,8 @@ impl LogPageBuilder<'_> {
         }
     }
 
-    /// Copies the entries that `runs` selects from `block` into the page. Then queues the following entries
-    /// of each range that is not finished.
+    /// Copies the log entries that are listed in `runs` from `block` into the result page. If a requested
+    /// range has more entries, schedules them to be read next.
     fn copy_entries_from_block(
         &mut self,
         block: Option<&LogBlock>,

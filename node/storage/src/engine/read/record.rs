@@ -14,9 +14,9 @@ use crate::engine::shared::EngineShared;
 pub struct Record {
     /// The encoded session. It may have expired or been revoked, so check it with a `SessionView`.
     pub state: Bytes,
-    /// A version vector that covers every write that a reader of this record may have seen. The reader's
-    /// causal token is built from it. It includes writes that reached the record in a peer's full state
-    /// before their log entries arrived.
+    /// A version vector that covers every write that this record may contain, from which the reader's causal
+    /// token is built. It includes writes that arrived inside a peer's copy of the record, before their log
+    /// entries did.
     pub vector: VersionVector,
 }
 

@@ -64,8 +64,8 @@ impl EngineShared {
         Ok(records)
     }
 
-    /// Reads one page of the records that follow `after`. Returns them with the last key that the page
-    /// covers, or with `None` if the page reaches the end of the partition.
+    /// Reads one page of the records whose keys follow `after`. Returns the records and the key after which
+    /// the next page starts. That key is `None` at the end of the partition.
     ///
     /// The page has at most `items_max` records from the store, and at most as many from the cache.
     /// `use_page` is called with the page under the partition's lock, so no record can change during that

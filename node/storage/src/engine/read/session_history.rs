@@ -25,8 +25,8 @@ impl Engine {
 }
 
 impl EngineShared {
-    /// Returns the numbers of the newest log blocks that contain entries of `partition`. The blocks total
-    /// about `LOG_SEARCH_BYTES_MAX` at most.
+    /// Returns the numbers of the newest log blocks that contain entries of `partition`. Returns only as many
+    /// blocks as fit in about `LOG_SEARCH_BYTES_MAX` bytes.
     fn newest_blocks_for_partition(&self, partition: Partition) -> Vec<u64> {
         let blocks_max = LOG_SEARCH_BYTES_MAX / self.config.block_bytes_max;
         let Some(cell) = self.partition_cell(partition) else { return Vec::new() };

@@ -16,8 +16,8 @@ impl Engine {
         })
     }
 
-    /// Returns how many of the log entries in `wanted` this node is missing, according to the version vector
-    /// that it advertises for `partition`.
+    /// Returns how many of the log entries that the version vector `wanted` covers are missing from
+    /// `partition` on this node. Entries that follow a gap or a recently rejected entry count as missing too.
     #[must_use]
     pub fn count_missing_entries(&self, partition: Partition, wanted: &VersionVector) -> u64 {
         let Some(cell) = self.shared.partition_cell(partition) else { return 0 };

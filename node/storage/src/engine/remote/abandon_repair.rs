@@ -8,12 +8,12 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::{CacheLookup, PartitionState};
 
 impl Engine {
-    /// Stops trying to repair a record that was lost on disk, if a peer's report proves that the record was
-    /// deleted. The peer has no record for `key`, although it has received all writes in `vector`. Returns
+    /// Stops trying to repair a record that was lost on disk, if a peer has already deleted that record. Call
+    /// this when a peer reports that it has no record for `key`, and pass the peer's version vector. Returns
     /// whether the repair was abandoned.
     ///
-    /// The report is proof if `vector` covers every write that was lost with the local copy. The peer must
-    /// then have had the record and deleted it, and replicas delete only sessions that are no longer valid.
+    /// If `vector` covers every lost write, the peer must have had the record and then deleted it. Replicas
+    /// delete only sessions that are no longer valid, so nothing is left to repair.
     ///
     /// # Errors
     /// Returns [`EngineError::Store`] if the disk fails.

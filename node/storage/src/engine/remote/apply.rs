@@ -37,8 +37,8 @@ pub struct AppliedEntries {
     /// The IDs of the entries that this replica now has, both new ones and duplicates. The caller should
     /// confirm them to the sender.
     pub present: Vec<(Partition, Dot)>,
-    /// The newly applied entries, in input order. The caller should forward them to any replicas that it
-    /// relays for.
+    /// The newly applied entries, in input order. If this node relays writes within its region, the caller
+    /// should forward these entries to the region's other replicas.
     pub new: Vec<Arc<LogEntry>>,
     /// The entries that were rejected as malformed or invalid.
     pub refused: Vec<RejectedEntry>,
@@ -264,8 +264,8 @@ impl EngineShared {
         ApplyEntryOutcome::Rejected(reason)
     }
 
-    /// Returns this node's origin and the last sequence number that it assigned in the partition. A
-    /// replicated write that claims this origin with a higher number is forged.
+    /// Returns this node's identity as a writer (its origin), and the last sequence number that it assigned
+    /// in the partition. A peer's write that claims this origin with a higher number is forged.
     pub(super) fn local_origin_and_last_seq(&self, partition: &PartitionState) -> LocalWriteRange {
         let origin = self.local_origin();
         LocalWriteRange { origin, last_seq: partition.last_assigned_seq(&origin) }

@@ -32,8 +32,8 @@ impl Engine {
     }
 
     /// Returns whether this node has any of the log entries that a peer reports as missing in `gap`. Also
-    /// returns `true` if this node has retired the gap's origin, which means that every replica should have
-    /// all of its writes.
+    /// returns `true` if their origin (node incarnation) was removed from this node's version vector, because
+    /// every replica should then have all of its writes.
     #[must_use]
     pub fn has_entry_in_gap(&self, gap: Gap) -> bool {
         self.shared.partition_cell(gap.partition).is_some_and(|cell| {

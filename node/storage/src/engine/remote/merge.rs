@@ -17,7 +17,8 @@ pub(in crate::engine) struct PendingRecordChange {
     pub(in crate::engine) new_state: Bytes,
     pub(in crate::engine) is_new_state_partial: bool,
     pub(in crate::engine) change_scope: ChangeScope,
-    /// Whether the merge revokes or expires a session that still had its content, and so drops that content.
+    /// Whether the merge ends a live session, by revoking or expiring it. The session's content is then
+    /// dropped.
     pub(in crate::engine) ends_session: bool,
 }
 
@@ -108,9 +109,11 @@ impl EngineShared {
         }))
     }
 
-    /// Merges `other` into a record, and decodes only the affected fields if possible. Returns the merged
-    /// session (which may have only those fields), the new encoded record, and whether the session still had
-    /// its content before the merge.
+    /// Merges `other` into the encoded `record`, decoding only the affected fields if possible. Both must
+    /// belong to the same generation of the key, which changes when the key is deleted and created again.
+    ///
+    /// Returns the merged session (possibly with only the affected fields), the new encoded record, and
+    /// whether the session was live before the merge.
     fn merge_within_same_generation(
         &self,
         record: &Bytes,

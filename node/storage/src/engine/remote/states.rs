@@ -13,30 +13,30 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
 use crate::engine::shared::{EngineShared, PartitionCell, unknown_partition_error};
 
-/// Describes which writes are contained in the full records (states) that a peer sent.
+/// Describes which writes are included in a batch of full records (states) from a peer.
 ///
-/// In the variants, `whole` is a lower bound: the states are guaranteed to contain those writes. `seen` is an
-/// upper bound: the states contain no write beyond it.
+/// The variants use two version vectors. The records include at least the writes in `whole`, and at most the
+/// writes in `seen`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteCoverage {
-    /// The states are not guaranteed to contain any particular write.
+    /// The peer gives no guarantee about which writes its records include.
     Unknown {
-        /// The upper bound: the states contain no write that this version vector does not cover.
+        /// The upper bound: every write in the peer's records is covered by this version vector.
         seen: VersionVector,
     },
-    /// Each state is guaranteed to contain every write to its record that the version vector `whole` covers.
+    /// Each of the peer's records is up to date as of the version vector `whole`.
     EachRecord {
-        /// The lower bound: each state contains every write to its record that this version vector covers.
+        /// The lower bound: each record includes all of its writes up to this version vector.
         whole: VersionVector,
-        /// The upper bound: no state contains a write that this version vector does not cover.
+        /// The upper bound: every write in the peer's records is covered by this version vector.
         seen: VersionVector,
     },
-    /// The states are the last batch of a transfer, which copies a partition's records from a peer. Together,
-    /// all batches contain every write to the partition that the version vector `whole` covers.
+    /// The records are the last batch of a transfer, which copies a whole partition from a peer. Together,
+    /// the batches include all of the partition's writes up to the version vector `whole`.
     Partition {
         /// The lower bound: the copied records contain every write that this version vector covers.
         whole: VersionVector,
-        /// The upper bound: the copied records contain no write that this version vector does not cover.
+        /// The upper bound: every write in the copied records is covered by this version vector.
         seen: VersionVector,
     },
 }
@@ -64,7 +64,8 @@ impl Engine {
     ///
     /// A record that was lost on disk is restored only from a state that is guaranteed to contain all the
     /// lost writes. An empty state means that the sender has no complete copy of the record. If `covered` is
-    /// `WholePartition`, that record is then marked as incomplete here too, and is fetched from other peers.
+    /// `WriteCoverage::Partition`, that record is then marked as incomplete here too, and is fetched from
+    /// other peers.
     ///
     /// # Errors
     /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a state is
@@ -140,8 +141,8 @@ impl Engine {
 }
 
 impl EngineShared {
-    /// Queues a record to be fetched from other peers, because the peer that is copying the partition has no
-    /// complete copy of it. Does nothing unless `covered` is `WholePartition`.
+    /// Queues a record to be fetched from other peers, because the peer that is copying the partition to this
+    /// node has no complete copy of it. Does nothing unless `covered` is `WriteCoverage::Partition`.
     fn mark_missing_from_transfer(&self, cell: &PartitionCell, key: Key, covered: &WriteCoverage) {
         let WriteCoverage::Partition { whole, .. } = covered else { return };
         self.with_partition_lock(cell, |partition| partition.mark_missing_from_transfer(key, whole));

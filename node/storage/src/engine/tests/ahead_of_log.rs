@@ -27,18 +27,22 @@ async fn token_covers_writes_merged_ahead_of_log() {
         (read.vector.get(&from.origin()), to.advertised_vector(Partition(0)).get(&from.origin())),
         (3, 1)
     );
-    assert_eq!(to.wait_for_writes(&key(1), &read.vector, Duration::ZERO).await, Ok(()), "it is here");
+    assert_eq!(
+        to.wait_for_writes(&key(1), &read.vector, Duration::ZERO).await,
+        Ok(()),
+        "the merged record must satisfy the token"
+    );
     assert_eq!(
         to.wait_for_writes(&key(2), &read.vector, Duration::ZERO).await,
         Err(CausalTokenPending),
-        "that one is not"
+        "another record must not satisfy the token"
     );
     let written = run_command(&to, 1, set_attribute("c", "d")).await.unwrap().vector;
     assert_eq!((written.get(&from.origin()), written.get(&to.origin())), (3, 1));
     assert_eq!(
         run_command(&to, 4, create_command()).await.unwrap().vector.get(&from.origin()),
         1,
-        "of another record"
+        "another record's token must not cover the merged writes"
     );
 }
 
@@ -54,9 +58,17 @@ async fn token_covers_writes_ahead_of_log_after_restart() {
         (read.vector.get(&from.origin()), to.advertised_vector(Partition(0)).get(&from.origin())),
         (3, 1)
     );
-    assert_eq!(to.wait_for_writes(&key(1), &read.vector, Duration::ZERO).await, Ok(()), "it is here");
+    assert_eq!(
+        to.wait_for_writes(&key(1), &read.vector, Duration::ZERO).await,
+        Ok(()),
+        "the merged record must satisfy the token after a restart"
+    );
     advance_clock(&two, 600_000);
-    assert_eq!(to.read(key(1)).await.unwrap().unwrap().vector.get(&from.origin()), 1, "it never came");
+    assert_eq!(
+        to.read(key(1)).await.unwrap().unwrap().vector.get(&from.origin()),
+        1,
+        "entries that never arrive must be dropped from the token"
+    );
 }
 
 #[tokio::test]
@@ -107,10 +119,14 @@ async fn lost_record_is_not_restored_from_peer_missing_its_latest_writes() {
     let live_states = vec![(key(1), live.state)];
     to.merge_states(Partition(0), live_states.clone(), record_coverage(live.vector.clone())).await.unwrap();
     assert!(!to.abandon_repair_if_deleted(key(1), &live.vector).await.unwrap());
-    assert_eq!(to.list_partial_record_keys(Partition(0), 9), [key(1)], "that peer may not have had the end");
+    assert_eq!(
+        to.list_partial_record_keys(Partition(0), 9),
+        [key(1)],
+        "a peer that may lack the revocation must not end the repair"
+    );
     advance_clock(&two, 600_000);
     assert!(
         to.abandon_repair_if_deleted(key(1), &live.vector).await.unwrap(),
-        "it is not waited for for ever"
+        "the wait for the missing writes must time out"
     );
 }

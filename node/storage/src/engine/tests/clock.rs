@@ -96,7 +96,11 @@ async fn startup_ignores_future_timestamps_once_truncated_from_log() {
     run_command(&engine, 3, create_command()).await.unwrap();
     engine.shutdown().await;
     let engine = node.crash_and_reopen(engine);
-    assert_eq!(engine.previous_run_wall_ms(), START_MS + AHEAD_MS, "the log holds such a write");
+    assert_eq!(
+        engine.previous_run_wall_ms(),
+        START_MS + AHEAD_MS,
+        "a future timestamp still in the log must count at startup"
+    );
     engine.set_clock_verdict(clock_verdict(ClockState::Agreed, None));
     for number in 0..400 {
         run_command(&engine, 2, set_attribute("a", &number.to_string())).await.unwrap();
@@ -127,6 +131,6 @@ async fn future_timestamps_do_not_delay_writes_after_clock_correction() {
     assert_eq!(
         (arrived, applied.held),
         (vec![key(1), key(4)], 2),
-        "nobody had confirmed the clock at the third"
+        "only writes from before the clock was verified must be held"
     );
 }

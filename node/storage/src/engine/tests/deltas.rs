@@ -67,7 +67,7 @@ async fn small_change_to_large_session_writes_small_delta() {
     }
     checkpoint_and_evict(&engine).await;
     let [whole, delta] = stored_sizes(&engine, 1);
-    assert!(whole > base && delta.is_none(), "once half of it has changed it is written whole");
+    assert!(whole > base && delta.is_none(), "a record must be rewritten in full once half has changed");
 }
 
 #[tokio::test]
@@ -120,7 +120,7 @@ async fn record_with_corrupt_delta_is_restored_from_peer() {
     let states = vec![(key(1), full.state.clone())];
     engine.merge_states(Partition(0), states, record_coverage(full.vector)).await.unwrap();
     checkpoint_and_evict(&engine).await;
-    assert!(stored_sizes(&engine, 1)[1].is_none(), "the corrupt one would be merged into it");
+    assert!(stored_sizes(&engine, 1)[1].is_none(), "the corrupt delta must be deleted");
     assert_eq!(one.crash_and_reopen(engine).read(key(1)).await.unwrap().unwrap().state, full.state);
 }
 

@@ -49,7 +49,11 @@ async fn failed_sync_is_not_acknowledged_and_stops_writes() {
     node.disk.fail_next_sync();
     let unsynced = engine.execute(key(1), set_attribute("a", "b"), &synced_options()).await;
     assert!(matches!(unsynced, Err(EngineError::Unsynced { .. })), "{unsynced:?}");
-    assert_eq!(read_attribute(&engine, 1, "a").await.unwrap(), "b", "others may have it already");
+    assert_eq!(
+        read_attribute(&engine, 1, "a").await.unwrap(),
+        "b",
+        "the unsynced write must stay visible, as peers may have it"
+    );
     assert!(matches!(engine.check_writable(), Err(EngineError::NotReady { .. })));
     assert!(matches!(
         run_command(&engine, 1, set_attribute("c", "d")).await,
@@ -107,7 +111,7 @@ async fn corrupt_record_is_quarantined_and_fetched() {
             run_command(&engine, 2, create_command()).await,
             Err(EngineError::Refused(StepError::Partial))
         ),
-        "it is not created again"
+        "a corrupt record must not be recreated"
     );
     assert!(matches!(
         run_command(&engine, 2, set_attribute("a", "b")).await,
@@ -121,13 +125,21 @@ async fn corrupt_record_is_quarantined_and_fetched() {
     peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
     engine.shutdown().await;
     let engine = one.crash_and_reopen(engine);
-    assert_eq!(engine.list_partial_record_keys(Partition(0), 9), [key(2)], "a restart does not forget it");
+    assert_eq!(
+        engine.list_partial_record_keys(Partition(0), 9),
+        [key(2)],
+        "the pending repair must survive a restart"
+    );
     let full = peer.read(key(2)).await.unwrap().unwrap();
     let states = vec![(key(2), full.state)];
     let too_old = record_coverage(VersionVector::new());
     for covered in [unknown_coverage(), too_old] {
         engine.merge_states(Partition(0), states.clone(), covered).await.unwrap();
-        assert_eq!(engine.list_partial_record_keys(Partition(0), 9), [key(2)], "it may lack what was lost");
+        assert_eq!(
+            engine.list_partial_record_keys(Partition(0), 9),
+            [key(2)],
+            "a state that may lack the lost writes must not end the repair"
+        );
     }
     engine.merge_states(Partition(0), states, record_coverage(full.vector)).await.unwrap();
     run_command(&engine, 2, set_attribute("a", "b")).await.unwrap();
@@ -142,7 +154,7 @@ async fn abandons_repair_once_up_to_date_peer_has_deleted_record() {
     let engine = open_with_corrupt_record(&one, 2).await;
     assert!(
         !engine.abandon_repair_if_deleted(key(2), &VersionVector::new()).await.unwrap(),
-        "nobody knew that it is lost"
+        "there must be no repair to abandon before the loss is detected"
     );
     assert!(matches!(engine.read(key(2)).await, Err(EngineError::Refused(StepError::Partial))));
     let lost = engine.highest_received_seqs(Partition(0));
@@ -150,14 +162,20 @@ async fn abandons_repair_once_up_to_date_peer_has_deleted_record() {
     older.dots.values_mut().for_each(|seq| *seq -= 1);
     assert!(
         !engine.abandon_repair_if_deleted(key(2), &older).await.unwrap(),
-        "that peer may never have had it"
+        "a lagging peer must not cause the repair to be abandoned"
     );
-    assert!(!engine.abandon_repair_if_deleted(key(1), &lost).await.unwrap(), "it is here");
+    assert!(
+        !engine.abandon_repair_if_deleted(key(1), &lost).await.unwrap(),
+        "an intact record must have no repair to abandon"
+    );
     assert_eq!(engine.list_partial_record_keys(Partition(0), 9), [key(2)]);
 
     engine.shutdown().await;
     let engine = one.crash_and_reopen(engine);
-    assert!(engine.abandon_repair_if_deleted(key(2), &lost).await.unwrap(), "after a restart too");
+    assert!(
+        engine.abandon_repair_if_deleted(key(2), &lost).await.unwrap(),
+        "the repair must be abandoned even after a restart"
+    );
     assert!(engine.list_partial_record_keys(Partition(0), 9).is_empty());
     assert!(engine.read(key(2)).await.unwrap().is_none());
     engine.shared.rebuild_digests().await;
@@ -199,7 +217,7 @@ async fn corrupt_record_awaits_repair_until_retention_ends() {
     assert_eq!(
         engine.list_partial_record_keys(Partition(0), 9),
         [key(2)],
-        "by some clock it may still be served"
+        "the repair must stay pending within the clock skew margin"
     );
     advance_clock(&one, 1);
     fetch().await.unwrap();
@@ -228,7 +246,11 @@ async fn accepts_peer_entry_for_locally_corrupt_record() {
     let applied = engine.apply_remote_entries(entries).await.unwrap();
     assert_eq!((applied.refused.len(), applied.new.len()), (0, 1));
     assert_eq!(engine.stats().corrupt_records, 1);
-    assert_eq!(engine.list_partial_record_keys(Partition(0), 9), [key(2)], "only the fragment is held");
+    assert_eq!(
+        engine.list_partial_record_keys(Partition(0), 9),
+        [key(2)],
+        "a record with only a fragment must be listed as partial"
+    );
     let full = peer.read(key(2)).await.unwrap().unwrap();
     let covered = record_coverage(full.vector);
     engine.merge_states(Partition(0), vec![(key(2), full.state)], covered).await.unwrap();
@@ -293,7 +315,7 @@ async fn timestamps_stay_monotonic_across_restart() {
         engine = node.crash_and_reopen(engine);
         engine.execute(key(1), set_attribute("a", "c"), &synced_options()).await.unwrap();
         let stamp = engine.shared.hybrid_clock.lock().last();
-        assert!(stamp > last, "{back_ms} ms back: {stamp} after {last}");
+        assert!(stamp > last, "clock set back {back_ms} ms: {stamp} must follow {last}");
         last = stamp;
         assert_eq!(read_attribute(&engine, 1, "a").await.unwrap(), "c");
     }
@@ -311,7 +333,7 @@ async fn full_disk_fails_acknowledgment_and_stops_writes() {
     assert!(run_command(&engine, 2, create_command()).await.is_err());
     assert!(engine.wait_until_log_synced().await.is_err());
     node.disk.set_capacity_bytes(None);
-    assert!(engine.check_writable().is_err(), "what failed once is not trusted again");
+    assert!(engine.check_writable().is_err(), "a disk that failed once must stay unwritable");
     let engine = node.crash_and_reopen(engine);
     assert_eq!(read_attribute(&engine, 1, "lost").await, None);
     engine.execute(key(1), set_attribute("kept", "x"), &synced_options()).await.unwrap();
@@ -352,8 +374,8 @@ async fn disk_failure_stops_writes_even_if_request_was_canceled() {
                 _ => drop(run_command(&engine, 1, set_attribute("a", "b")).await),
             }
         };
-        assert!(futures::poll!(Box::pin(request)).is_pending(), "{target} is on the disk");
-        assert!(engine.check_writable().is_ok(), "nobody has met the failure yet");
+        assert!(futures::poll!(Box::pin(request)).is_pending(), "{target} must require a disk read");
+        assert!(engine.check_writable().is_ok(), "the failure must not be detected yet");
         spawn.run_queued();
         assert!(engine.check_writable().is_err(), "{target}");
         node.disk.set_failing(false);
@@ -373,7 +395,7 @@ async fn failed_checkpoint_stops_writes() {
     ));
     node.disk.set_failing(false);
     let engine = node.crash_and_reopen(engine);
-    assert!(engine.read(key(1)).await.unwrap().is_some(), "the log has it");
+    assert!(engine.read(key(1)).await.unwrap().is_some(), "the record must be recovered from the log");
 }
 
 #[tokio::test]
@@ -422,12 +444,12 @@ async fn command_waiting_for_checkpoint_can_be_canceled() {
     let (engine, _) = open_with_merged_revocation(&node).await;
     {
         let mut dropped = std::pin::pin!(run_command(&engine, 1, revoke_command()));
-        assert!(futures::poll!(dropped.as_mut()).is_pending(), "it waits for a checkpoint");
+        assert!(futures::poll!(dropped.as_mut()).is_pending(), "the operation must wait for a checkpoint");
     }
     assert_eq!(run_command(&engine, 1, revoke_command()).await.unwrap().dot, None);
     assert!(
         !engine.shared.partition_cells[0].state.lock().record_has_unlogged_writes(&key(1)),
-        "it is on the disk"
+        "the record must have no unlogged writes"
     );
 }
 
@@ -435,16 +457,28 @@ async fn command_waiting_for_checkpoint_can_be_canceled() {
 async fn repeated_revocation_is_durable_before_acknowledgment() {
     let node = TestNode::new(1);
     let (engine, state) = open_with_merged_revocation(&node).await;
-    assert_eq!(run_command(&engine, 1, revoke_command()).await.unwrap().dot, None, "the peer's state had it");
+    assert_eq!(
+        run_command(&engine, 1, revoke_command()).await.unwrap().dot,
+        None,
+        "a revocation merged from a peer must not be written again"
+    );
     let engine = node.crash_and_reopen(engine);
-    assert_eq!(engine.read(key(1)).await.unwrap().unwrap().state, state, "it was acknowledged");
+    assert_eq!(
+        engine.read(key(1)).await.unwrap().unwrap().state,
+        state,
+        "an acknowledged revocation must survive a crash"
+    );
 
     engine.execute(key(2), create_command(), &synced_options()).await.unwrap();
     assert!(run_command(&engine, 2, revoke_command()).await.unwrap().dot.is_some());
     assert_eq!(engine.execute(key(2), revoke_command(), &synced_options()).await.unwrap().dot, None);
     let before = engine.read(key(2)).await.unwrap().unwrap().state;
     let engine = node.crash_and_reopen(engine);
-    assert_eq!(engine.read(key(2)).await.unwrap().unwrap().state, before, "it was acknowledged as synced");
+    assert_eq!(
+        engine.read(key(2)).await.unwrap().unwrap().state,
+        before,
+        "a write acknowledged as synced must survive a crash"
+    );
 }
 
 #[tokio::test]
@@ -466,7 +500,10 @@ async fn create_with_generated_id_skips_disk_read() {
     let with_lookup = on_broken_disk(3, create_command(), &ExecuteOptions::default()).await;
     assert!(matches!(with_lookup, Err(EngineError::Store(_))), "{with_lookup:?}");
     let changed = on_broken_disk(1, set_attribute("a", "b"), &new).await;
-    assert!(matches!(changed, Err(EngineError::Store(_))), "only a creation may assume that: {changed:?}");
+    assert!(
+        matches!(changed, Err(EngineError::Store(_))),
+        "only a create may skip the disk lookup: {changed:?}"
+    );
 }
 
 #[tokio::test]
@@ -483,12 +520,16 @@ async fn checkpoint_waits_until_log_growth_is_a_multiple_of_dirty_bytes() {
     let mut pacing = shared.new_checkpoint_pacing();
     for interval in 1..=12 {
         change().await;
-        assert_eq!(shared.should_checkpoint(&mut pacing), interval == 12, "20 KB for a change of some bytes");
+        assert_eq!(
+            shared.should_checkpoint(&mut pacing),
+            interval == 12,
+            "a small change to a 20 KB record must defer the checkpoint"
+        );
     }
     let mut pacing = shared.new_checkpoint_pacing();
     change().await;
     assert!(!shared.should_checkpoint(&mut pacing));
-    assert!(shared.should_checkpoint(&mut pacing), "nobody writes: there is time for it");
+    assert!(shared.should_checkpoint(&mut pacing), "an idle engine must checkpoint");
     let mut pacing = shared.new_checkpoint_pacing();
     for (changes, is_enough) in [(300, false), (900, true)] {
         for _ in 0..changes {
@@ -533,7 +574,7 @@ async fn checkpoint_starts_before_dirty_limit_blocks_writers() {
     for _ in 0..100 {
         tokio::task::yield_now().await;
     }
-    assert!(engine.stats().dirty_bytes > 20_000, "there is room yet");
+    assert!(engine.stats().dirty_bytes > 20_000, "no checkpoint must start well below the dirty limit");
     run_command(&engine, 2, create_command()).await.unwrap();
     run_command(&engine, 2, set_attribute("a", &"x".repeat(18_000))).await.unwrap();
     let written = async {
@@ -564,7 +605,7 @@ async fn large_checkpoint_writes_every_partition_group() {
     let before = [Partition(0), Partition(1)].map(|partition| (partition, engine.digest(partition)));
     let engine = node.crash_and_reopen(engine);
     for (partition, digest) in before {
-        assert!(digest.records > 100, "each partition is a group of its own");
+        assert!(digest.records > 100, "each partition must be large enough for its own group");
         assert_eq!(recompute_digest(&engine, partition).await, digest);
     }
 }

@@ -42,7 +42,7 @@ async fn sweep_reports_only_idle_sessions_that_have_not_lapsed() {
     assert!(engine.expire_session_if_idle(key(1), &[]).await.unwrap());
     engine.shared.sweep_partition(partition, u64::MAX).await.unwrap();
     let again = tokio::time::timeout(Duration::from_secs(1), idle.next()).await;
-    assert!(again.is_err(), "it has lapsed: {again:?}");
+    assert!(again.is_err(), "an expired session must not be reported again: {again:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -86,9 +86,16 @@ async fn lapse_drops_content_and_keeps_record_until_absolute_deadline() {
     assert!(engine.expire_session_if_idle(key(1), &[read_metadata(&engine, 1).await]).await.unwrap());
     let after = read_state(&engine, 1).await;
     assert!(before.len() > 500 && after.len() < 100, "{} of {} bytes are left", after.len(), before.len());
-    assert_eq!(liveness(&after, START_MS), Liveness::Expired, "by whatever clock");
+    assert_eq!(
+        liveness(&after, START_MS),
+        Liveness::Expired,
+        "the session must be expired regardless of the clock"
+    );
     assert_eq!(engine.final_state(&key(1)), Some(before.clone()));
-    assert!(!engine.expire_session_if_idle(key(1), &[]).await.unwrap(), "once is enough");
+    assert!(
+        !engine.expire_session_if_idle(key(1), &[]).await.unwrap(),
+        "a session must not be expired twice"
+    );
     assert!(matches!(
         run_command(&engine, 1, Command::Touch).await,
         Err(EngineError::Refused(StepError::Expired))
@@ -100,7 +107,7 @@ async fn lapse_drops_content_and_keeps_record_until_absolute_deadline() {
     engine.persist().await.unwrap();
     let engine = node.crash_and_reopen(engine);
     trust_clock(&engine);
-    assert_eq!(read_state(&engine, 1).await, after, "it is on the disk");
+    assert_eq!(read_state(&engine, 1).await, after, "the expiry must be persisted");
     advance_clock(&node, IDLE_TIMEOUT_MS + REMOVAL_MARGIN_MS + 1);
     engine.shared.sweep_partition(engine.partition(&key(1)), u64::MAX).await.unwrap();
     assert!(engine.read(key(1)).await.unwrap().is_none());
@@ -118,14 +125,17 @@ async fn touch_on_another_replica_prevents_lapse() {
     assert!(!engine.expire_session_if_idle(key(1), std::slice::from_ref(&used)).await.unwrap());
     assert_eq!(read_attribute(&engine, 1, "a").await.map(|value| value.len()), Some(500));
     advance_clock(&node, IDLE_TIMEOUT_MS);
-    assert!(engine.expire_session_if_idle(key(1), &[used]).await.unwrap(), "that use is long ago, too");
+    assert!(
+        engine.expire_session_if_idle(key(1), &[used]).await.unwrap(),
+        "the session must expire once the peer's touch is old too"
+    );
     advance_clock(&other, IDLE_TIMEOUT_MS + REMOVAL_MARGIN_MS);
     peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
     engine.apply_remote_entries(all_log_entries(&peer).await).await.unwrap();
     assert_eq!(read_state(&engine, 1).await, read_state(&peer, 1).await);
     let expires_at_ms =
         SessionView::open(&read_state(&peer, 1).await, &DecodeLimits::default()).unwrap().expires_at_ms();
-    assert_eq!(expires_at_ms, START_MS + 2 * IDLE_TIMEOUT_MS - 1, "the last use is kept");
+    assert_eq!(expires_at_ms, START_MS + 2 * IDLE_TIMEOUT_MS - 1, "the last touch must be preserved");
 }
 
 fn create_for_a_day() -> Command {
@@ -201,7 +211,10 @@ async fn no_lapse_with_partial_metadata_or_unverified_clock() {
     let whole = read_metadata(&engine, 1).await;
     let mut part = Session::decode(&whole, &DecodeLimits::default()).unwrap();
     part.complete = false;
-    assert!(!engine.expire_session_if_idle(key(1), &[part.encode()]).await.unwrap(), "a part may lack a use");
+    assert!(
+        !engine.expire_session_if_idle(key(1), &[part.encode()]).await.unwrap(),
+        "partial metadata must not expire a session"
+    );
     let malformed = engine.expire_session_if_idle(key(1), &[Bytes::from_static(b"?")]).await;
     assert!(
         matches!(malformed, Err(EngineError::Refused(StepError::InvalidArgument { .. }))),
@@ -210,13 +223,13 @@ async fn no_lapse_with_partial_metadata_or_unverified_clock() {
     engine.set_clock_verdict(ClockVerdict { state: ClockState::Unheard, ..ClockVerdict::default() });
     assert!(
         !engine.expire_session_if_idle(key(1), std::slice::from_ref(&whole)).await.unwrap(),
-        "nobody has confirmed the clock"
+        "an unverified clock must not expire a session"
     );
     trust_clock(&engine);
     node.clock.0.fetch_sub(1, Ordering::Relaxed);
     assert!(
         !engine.expire_session_if_idle(key(1), &[whole]).await.unwrap(),
-        "a node may still take it for live"
+        "a session must not be expired within the clock skew margin"
     );
     assert!(!engine.expire_session_if_idle(key(9), &[]).await.unwrap());
 }

@@ -135,7 +135,7 @@ async fn page_size_is_bounded_for_cached_and_stored_records() {
                 .unwrap();
             assert!(
                 page.len() <= 2 * RECORDS_PER_PAGE,
-                "every call of the partition waits for {} records",
+                "a page of {} records blocks the partition for too long",
                 page.len()
             );
             all.extend(page.into_iter().map(|(key, _)| key));
@@ -154,14 +154,14 @@ async fn page_size_is_bounded_for_cached_and_stored_records() {
     for number in 0..100 {
         run_command(&engine, number, create_command()).await.unwrap();
     }
-    assert_eq!(walk().await, keys(0..100), "in memory");
+    assert_eq!(walk().await, keys(0..100), "the scan must return records in memory");
     engine.shared.run_checkpoint().await.unwrap();
     engine.shared.evict_until_within_limit();
-    assert_eq!(walk().await, keys(0..100), "on the disk");
+    assert_eq!(walk().await, keys(0..100), "the scan must return records on disk");
     for number in 100..200 {
         run_command(&engine, number, create_command()).await.unwrap();
     }
-    assert_eq!(walk().await, keys(0..200), "some here and some there");
+    assert_eq!(walk().await, keys(0..200), "the scan must merge records in memory and on disk");
 }
 
 #[tokio::test]
@@ -199,15 +199,15 @@ async fn tombstones_and_version_vectors_stay_bounded() {
         for partition in engine.config().partitions() {
             engine.shared.sweep_partition(partition, u64::MAX).await.unwrap();
         }
-        assert_eq!(engine.stats().records, 0, "no peer was asked, and none is needed");
+        assert_eq!(engine.stats().records, 0, "records must be removed without consulting peers");
     }
-    assert_eq!(peak_records, 50, "no more at a time than lived within one lifetime");
+    assert_eq!(peak_records, 50, "the record count must peak at one lifetime's worth");
     engine.shutdown().await;
     let engine = node.crash_and_reopen(engine);
     assert_eq!(engine.stats().records, 0);
     let vectors =
         engine.config().partitions().map(|partition| engine.advertised_vector(partition).dots.len());
-    assert_eq!(vectors.max(), Some(1), "one entry for the one writer, however much it wrote");
+    assert_eq!(vectors.max(), Some(1), "a single writer must need only one vector entry");
 }
 
 #[tokio::test]
@@ -226,7 +226,7 @@ async fn lagging_commit_reader_skips_entries_and_counts_them() {
     let late = slow.next().await;
     assert_eq!(late.len() as u64 + slow.skipped_entry_count(), 100);
     assert!(late.iter().map(|entry| entry.memory_bytes()).sum::<usize>() <= 1_000);
-    assert!(late.last().is_some_and(|entry| entry.key == key(99)), "the newest are kept");
+    assert!(late.last().is_some_and(|entry| entry.key == key(99)), "the newest entries must be kept");
     run_command(&engine, 100, create_command()).await.unwrap();
     assert_eq!(slow.next().await.len(), 1);
 }
@@ -237,7 +237,7 @@ async fn try_execute_runs_only_commands_that_need_no_wait() {
     let engine = node.open();
     let try_now =
         |number, command: &Command| engine.try_execute(key(number), command, &ExecuteOptions::default());
-    assert!(try_now(1, &set_attribute("a", "b")).is_none(), "there is no session");
+    assert!(try_now(1, &set_attribute("a", "b")).is_none(), "a missing session must not take the fast path");
     run_command(&engine, 1, create_command()).await.unwrap();
     assert!(
         try_now(1, &set_attribute("a", "b"))
@@ -246,14 +246,23 @@ async fn try_execute_runs_only_commands_that_need_no_wait() {
     assert_eq!(read_attribute(&engine, 1, "a").await.unwrap(), "b");
     assert!(
         try_now(1, &Command::Touch).is_some_and(|(done, block)| done.dot.is_none() && block.is_none()),
-        "it has just been used"
+        "touching a just-used session must write nothing"
     );
     let expire = Command::touch(None, true);
-    assert!(try_now(1, &expire).is_some_and(|(_, block)| block.is_none()), "its deadline is the same");
+    assert!(
+        try_now(1, &expire).is_some_and(|(_, block)| block.is_none()),
+        "an unchanged deadline must not be written"
+    );
     let synced = ExecuteOptions { durability: Durability::Synced, ..ExecuteOptions::default() };
-    assert!(engine.try_execute(key(1), &expire, &synced).is_none(), "that deadline may not be synced yet");
+    assert!(
+        engine.try_execute(key(1), &expire, &synced).is_none(),
+        "a synced request must not take the fast path"
+    );
     let nothing = Command::Update(Update::default());
-    assert!(try_now(1, &nothing).is_none(), "what it found done may not be on the disk yet");
+    assert!(
+        try_now(1, &nothing).is_none(),
+        "a no-op that may rely on unsynced writes must skip the fast path"
+    );
     run_command(&engine, 1, revoke_command()).await.unwrap();
     assert!(try_now(1, &set_attribute("a", "c")).is_none());
 }

@@ -29,7 +29,7 @@ async fn read_all_unread(
             lost += 1;
         }
         for entry in beyond.entries {
-            assert!(progress.advance_to(entry.dot()), "{:?} is told twice", entry.dot());
+            assert!(progress.advance_to(entry.dot()), "{:?} was delivered twice", entry.dot());
             delivered.push(entry.dot());
         }
     }
@@ -79,7 +79,7 @@ async fn reader_resumes_from_version_vector_after_restart() {
         .entries_after_vector(Partition(0), progress.vector(), &RetiredOrigins::default())
         .await
         .entries;
-    assert!(first.len() < 40, "the log has several blocks");
+    assert!(first.len() < 40, "the log must span several blocks");
     first.iter().for_each(|entry| assert!(progress.advance_to(entry.dot())));
     engine.wait_until_log_synced().await.unwrap();
     let engine = node.crash_and_reopen(engine);

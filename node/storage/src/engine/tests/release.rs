@@ -73,7 +73,7 @@ async fn release_deletes_partition_from_memory_and_disk() {
     assert_eq!(
         digest_and_entry_count(&engine).await,
         (retained_digest, 4),
-        "the other partition is as it was"
+        "the other partition must be unchanged"
     );
     // Without a sync, a crash could restore the whole partition.
     engine.shared.store.sync().unwrap();
@@ -134,7 +134,10 @@ async fn reassigned_partition_recovers_local_writes_without_reusing_dots() {
         let rejected = engine
             .merge_states(RELEASED_PARTITION, vec![(key(RELEASED_KEY), early.state)], unknown_coverage())
             .await;
-        assert!(matches!(rejected, Err(EngineError::NotReady { .. })), "not before it is cleared");
+        assert!(
+            matches!(rejected, Err(EngineError::NotReady { .. })),
+            "the partition must not be ready until it is cleared"
+        );
         assert_eq!(engine.apply_remote_entries(entries.clone()).await.unwrap().dropped, entries.len());
         assert!(run_command(&engine, RELEASED_KEY, set_attribute("c", "d")).await.is_err());
         wait_for_cleanup(&engine).await;

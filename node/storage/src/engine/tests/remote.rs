@@ -97,7 +97,7 @@ async fn repeated_revocation_returns_dot_of_original_revocation() {
     let repeated = run_command(&to, 1, revoke_command()).await.unwrap();
     assert_eq!((repeated.dot, repeated.receipt_vector()), (None, ended.receipt_vector()));
     assert_eq!(ended.receipt_vector().get(&from.origin()), 2);
-    assert_eq!(repeated.vector.get(&from.origin()), 2, "it names what it answers for");
+    assert_eq!(repeated.vector.get(&from.origin()), 2, "the vector must cover the original revocation");
 }
 
 #[tokio::test]
@@ -136,17 +136,21 @@ async fn malformed_entry_does_not_block_later_entries_and_is_not_forwarded() {
     let sent = vec![entries[0].clone(), poison.clone(), entries[2].clone()];
     let applied = to.apply_remote_entries(sent).await.unwrap();
     let dots = |seqs: [u64; 2]| seqs.map(|seq| (Partition(0), Dot { origin: from.origin(), seq }));
-    assert_eq!(applied.present, dots([1, 3]), "what was refused is not confirmed");
+    assert_eq!(applied.present, dots([1, 3]), "a rejected entry must not be acknowledged");
     assert_eq!(applied.new.iter().map(|entry| entry.seq).collect::<Vec<_>>(), [1, 3]);
     assert_eq!(applied.refused[0].dot, poison.dot());
     let all = from.advertised_vector(Partition(0));
     assert_eq!(
         to.wait_for_writes(&key(1), &all, Duration::ZERO).await,
         Err(CausalTokenPending),
-        "it is not held"
+        "a rejected entry must not satisfy a causal token"
     );
-    assert_eq!(to.advertised_vector(Partition(0)).get(&from.origin()), 1, "peers are told of it");
-    assert_eq!(partial_feed.next().await, [key(1)], "the full state is asked for");
+    assert_eq!(
+        to.advertised_vector(Partition(0)).get(&from.origin()),
+        1,
+        "the advertised vector must stop before the rejected entry"
+    );
+    assert_eq!(partial_feed.next().await, [key(1)], "the full state must be requested");
     let logged = to.read_origin_entries(Partition(0), from.origin(), 0, 9_000).await.unwrap();
     assert_eq!(logged.iter().map(|entry| entry.seq).collect::<Vec<_>>(), [1, 3]);
     // The rejection survives a restart, so an intact copy is still accepted.
@@ -178,7 +182,7 @@ async fn original_writer_accepts_imported_state() {
     assert_eq!((applied.new.len(), applied.refused), (1, Vec::new()));
     assert_eq!(writer.digest(Partition(0)), from.digest(Partition(0)));
     let again = run_command(&from, 1, Command::Merge(Box::new(session))).await.unwrap();
-    assert_eq!(again.dot, None, "a second time there is nothing to send");
+    assert_eq!(again.dot, None, "a repeated command must not produce an entry");
 }
 
 type FragmentMutation = Box<dyn FnOnce(&mut Session)>;
@@ -197,7 +201,7 @@ async fn forge_entry(node: &TestNode, change: impl FnOnce(&mut Session)) -> LogE
 fn live_body_mut(session: &mut Session) -> &mut sojourn_model::session::Body {
     match &mut session.root {
         sojourn_model::session::SessionState::Live(body) => body,
-        sojourn_model::session::SessionState::Revoked(_) => panic!("it is live"),
+        sojourn_model::session::SessionState::Revoked(_) => panic!("expected a live session"),
     }
 }
 
@@ -257,7 +261,7 @@ async fn rejects_fragment_with_forged_writes() {
     assert_eq!(
         to.apply_remote_entries(vec![named]).await.unwrap().new.len(),
         1,
-        "what we did write may be named"
+        "a fragment may reference writes that this node made"
     );
     assert!(to.digest(Partition(0)) != digest);
 }
@@ -279,10 +283,10 @@ async fn skips_states_with_future_timestamps() {
     assert!(matches!(merged, Err(EngineError::NotReady { .. })), "{merged:?}");
     assert!(to.read(key(1)).await.unwrap().is_some());
     assert!(to.read(key(2)).await.unwrap().is_none());
-    assert!(to.advertised_vector(Partition(0)).is_empty(), "the vector does not pass what was left out");
+    assert!(to.advertised_vector(Partition(0)).is_empty(), "the vector must not advance past skipped states");
     assert!(
         (clock..=START_MS << 16).contains(&to.shared.hybrid_clock.lock().last()),
-        "no foreign clock moves this one"
+        "a future timestamp must not advance the local clock"
     );
     two.clock.0.fetch_add(1, Ordering::Relaxed);
     to.merge_states(Partition(0), states, partition_coverage(from.advertised_vector(Partition(0))))
@@ -290,7 +294,7 @@ async fn skips_states_with_future_timestamps() {
         .unwrap();
     assert_eq!(to.digest(Partition(0)), from.digest(Partition(0)));
     let stamp = to.shared.hybrid_clock.lock().last();
-    assert!(stamp >= (START_MS + 501) << 16, "what is absorbed is observed");
+    assert!(stamp >= (START_MS + 501) << 16, "a merged timestamp must advance the local clock");
 }
 
 #[tokio::test]

@@ -78,7 +78,7 @@ async fn cursor_from_before_retirement_gets_exactly_the_later_entries() {
         let (mut keys, has_missed) = read_like_change_feed(&engine, &mut progress).await;
         keys.sort_unstable();
         assert_eq!((keys, has_missed), ((seen + 1..=5).collect(), false));
-        assert_eq!(progress.vector().dots.len(), 1, "the cursor has shrunk too");
+        assert_eq!(progress.vector().dots.len(), 1, "the cursor must shrink too");
     }
 }
 

@@ -31,7 +31,7 @@ async fn detects_rollback_for_lost_block_or_incarnation_but_not_for_crash() {
     assert_eq!(
         *engine.subscribe_disk_rollbacks().borrow(),
         Some(RollbackAction::CatchUpFromPeers),
-        "so that it still abstains"
+        "the rollback must still be reported after the restart"
     );
     assert_eq!(*node.crash_and_reopen(engine).subscribe_disk_rollbacks().borrow(), None);
 }

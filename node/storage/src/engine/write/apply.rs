@@ -77,8 +77,9 @@ impl EngineShared {
         }
     }
 
-    /// Logs and applies an update that only overwrites attributes, by patching the record's bytes. If
-    /// `verify_excerpts` is set, also runs `command` on the fully decoded session and compares the results.
+    /// Logs and applies an update that only overwrites attributes, by patching the record's bytes. If the
+    /// `verify_excerpts` test setting is on, also runs `command` on the fully decoded session, and panics if
+    /// the results differ.
     fn apply_attribute_overwrite(
         &self,
         partition: &mut PartitionState,
@@ -134,8 +135,8 @@ impl EngineShared {
 
     /// Appends a write to the log, and returns the number of its block.
     ///
-    /// This is the last step of a commit that can fail, and a failure appends nothing. The record in memory
-    /// therefore changes if and only if the write is logged.
+    /// A failure appends nothing, and no later step of the commit can fail. The record in memory therefore
+    /// changes if and only if the write is logged.
     fn append_write_to_log(
         &self,
         partition: &mut PartitionState,

@@ -72,9 +72,9 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// Returns the version vector that a replica must reach to have applied this command. A logout receipt
-    /// uses it to check which regions have the write. If the command changed nothing, the vector covers the
-    /// earlier write that had the same effect.
+    /// Returns a version vector that identifies this command's write: a replica that has reached it has
+    /// applied the write. It is used to report which regions have applied a logout. If the command changed
+    /// nothing, the vector covers the earlier write that had the same effect.
     #[must_use]
     pub fn receipt_vector(&self) -> VersionVector {
         let revocation_dot = match &self.reply {
@@ -189,9 +189,9 @@ impl Engine {
             .is_some()
     }
 
-    /// Waits until a record's current state has the requested durability. A command that changed nothing
-    /// needs this before it is acknowledged, because an earlier write that made the same change may not be
-    /// durable yet.
+    /// Waits until a record's current state has the requested durability. This is needed before acknowledging
+    /// a command that changed nothing. An earlier write may have made the same change, and may not be durable
+    /// yet.
     async fn wait_until_record_durable(
         &self,
         cell: &PartitionCell,
@@ -243,8 +243,8 @@ impl EngineShared {
         self.wake_waiters_and_evict(cell, committed.dot);
     }
 
-    /// Wakes the partition's waiters if the command wrote anything, and evicts records if the cache is over
-    /// its limit.
+    /// Wakes the tasks that are waiting for new writes in the partition, if `written_dot` is set. Also evicts
+    /// records if the cache is over its limit.
     fn wake_waiters_and_evict(&self, cell: &PartitionCell, written_dot: Option<Dot>) {
         if written_dot.is_some() {
             cell.vector_advanced_notify.notify_waiters();

@@ -1,5 +1,5 @@
-//! Executes Redis key writes without waiting. The caller holds the key's lock, and calls `prepare_write` when
-//! a write cannot proceed.
+//! Executes Redis key writes without waiting. The caller holds the key's lock, and calls
+//! `prepare_redis_write` when a write cannot proceed.
 
 use sojourn_model::command::{Command, KeyAction};
 use sojourn_model::session::{Dot, Key, SessionView};
@@ -85,9 +85,9 @@ impl Engine {
         self.shared.log.wait_until_written(block).await.map_err(super::into_unsynced_error)
     }
 
-    /// Returns the ID of this node's latest write in the key's partition, together with the number of the
-    /// newest log block. The write is in that block or an earlier one. Returns `None` if this node has not
-    /// written to the partition since startup.
+    /// Returns the ID of this node's latest write in the key's partition, and the number of the newest log
+    /// block. Waiting for that block also waits for the write, which is in it or in an earlier block. Returns
+    /// `None` if this node has not written to the partition since startup.
     pub fn last_logged_write(&self, key: &Key) -> Option<LoggedWrite> {
         let origin = self.origin();
         let seq = self.shared.partition_cell_for_key(key).ok()?.1.state.lock().last_assigned_seq(&origin);

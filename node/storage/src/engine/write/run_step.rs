@@ -37,8 +37,9 @@ impl EngineShared {
         excerpt_result.unwrap_or_else(|| self.evaluate_on_whole_session(old_record, command, ctx))
     }
 
-    /// Runs a command on the fully decoded session, and returns the encoded record and the encoded change
-    /// (fragment). The caller compares them with the result of the fast path that patches the record's bytes.
+    /// Runs a command on the fully decoded session, to verify the fast path that patches a record's bytes.
+    /// Returns the new encoded record and the encoded change, or `None` if the command fails or changes
+    /// nothing.
     pub(super) fn expected_record_and_fragment(
         &self,
         old_record: &Bytes,

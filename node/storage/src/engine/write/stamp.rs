@@ -42,9 +42,9 @@ impl EngineShared {
         clock.tick(now_ms)
     }
 
-    /// Returns how far a timestamp may be ahead of the wall clock, in milliseconds. A timestamp that is
-    /// further ahead came from a wrong clock. Returns `None` if this node cannot judge that, because a
-    /// majority of clocks does not agree with its own.
+    /// Returns how far ahead of the wall clock a valid timestamp can be, in milliseconds. A timestamp that is
+    /// further ahead came from a wrong clock. Returns `None` unless this node's own clock agrees with the
+    /// majority of nodes.
     pub(super) fn timestamp_ahead_of_clock_max_ms(&self) -> Option<u64> {
         // Allow twice the maximum offset: a peer's clock may be ahead by that offset, and the local clock may
         // be set back by as much.

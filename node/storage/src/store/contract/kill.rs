@@ -32,7 +32,7 @@ fn kill_preserves_synced_data_and_batch_atomicity() {
         let store = SledStore::open(directory.path(), StoreConfig::default()).unwrap();
         let last = store.get(Tree::Partitions, b"last").unwrap().unwrap();
         let newest = store.last_before(Tree::Records, &[0xff; 9]).unwrap().unwrap().0;
-        assert!(last <= newest, "a part of a batch is missing");
+        assert!(last <= newest, "part of a batch is missing");
         let last = u64::from_be_bytes(last.try_into().unwrap());
         // Each round rewrites the same keys from 0, so keys from an earlier round may exist beyond `last`.
         assert!(last >= synced, "synced up to {synced}, found {last}");

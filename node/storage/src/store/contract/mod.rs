@@ -166,7 +166,7 @@ fn stores_log_blocks_by_number(disk: &dyn TestDisk) {
     assert_eq!(numbers(&*store, BlockKey::range(2, 300), 9), [2, 255, 256]);
     assert_eq!(numbers(&*store, BlockKey::range(2, 300), 2), [2, 255]);
     batch.put(Tree::Records, b"a".as_slice(), b"2".as_slice());
-    assert!(store.apply(batch).is_err(), "no power loss keeps the log and a record together");
+    assert!(store.apply(batch).is_err(), "a batch that mixes log blocks and records must be rejected");
     let mut batch = Batch::default();
     [1, 300, 301].into_iter().for_each(|number| batch.remove(Tree::Log, key(number)));
     store.apply(batch).unwrap();
@@ -278,13 +278,16 @@ fn simulated_crash_never_keeps_part_of_a_batch() {
             store.apply(batch).unwrap();
         }
         disk.crash(if seed == 0 { Crash::Clean } else { Crash::Torn { seed } });
-        assert!(store.get(Tree::Partitions, b"synced").is_err(), "the crashed node still has its disk");
+        assert!(
+            store.get(Tree::Partitions, b"synced").is_err(),
+            "the crashed store must lose access to its disk"
+        );
         let store = TestDisk::open(&disk);
         assert!(store.get(Tree::Partitions, b"synced").unwrap().is_some());
         let surviving = store.scan(Tree::Records, b"", b"\xff", 99).unwrap();
         assert_eq!(store.scan(Tree::Partitions, b"", b"a", 99).unwrap(), surviving);
         let expected: Vec<_> = (0..surviving.len() as u8).map(|number| (vec![number], vec![])).collect();
-        assert_eq!(surviving, expected, "not the oldest ones were kept");
+        assert_eq!(surviving, expected, "the surviving batches must be the oldest ones");
         assert!(seed > 0 || surviving.is_empty());
     }
 }
@@ -296,7 +299,7 @@ fn injected_faults_take_effect() {
     put(&*store, Tree::Partitions, b"a", b"1");
     disk.fail_next_sync();
     assert!(store.sync().is_err());
-    assert!(store.sync().is_err(), "a sync after a failed one proves nothing");
+    assert!(store.sync().is_err(), "a sync after a failed sync must also fail");
     assert!(store.apply(Batch::default()).is_err());
     disk.crash(Crash::Clean);
     let store = TestDisk::open(&disk);

@@ -12,15 +12,14 @@ use zeroize::Zeroize;
 use super::{StoreError, build_aead_key};
 use crate::store::keys::WrappedKeys;
 
-/// The prefix of the associated data that is authenticated when a data key is encrypted with the disk key.
-/// The key's index follows it, so an encrypted key cannot be reused for another purpose or moved to another
-/// index.
+/// A fixed label that is authenticated, together with the data key's index, whenever the disk key encrypts a
+/// data key. This prevents an encrypted data key from being used for another purpose or at another index.
 const KEY_WRAP_CONTEXT: &[u8] = b"sojourn wrapped start key v1";
 
-/// A node's disk key, which encrypts the keys that encrypt its stored values. During a key rotation, this
-/// also contains the previous disk key.
+/// A node's key-encryption key (its disk key), which protects the data keys that encrypt the stored values.
+/// During a key rotation, this also contains the previous disk key.
 pub struct DiskKeys {
-    /// The current disk key. From now on, it encrypts all data keys, which in turn encrypt the stored values.
+    /// The current disk key. It encrypts all data keys, which in turn encrypt the stored values.
     pub current: [u8; 32],
     /// The disk key that is being rotated out. It is used only to decrypt the stored data keys, so that the
     /// current disk key can encrypt them again.
@@ -35,9 +34,9 @@ impl Drop for DiskKeys {
 }
 
 impl DiskKeys {
-    /// Decrypts the stored data keys in `wrapped` with the current or the previous disk key, and writes each
-    /// one to the same index of `secrets`. `wrapped` is empty if the store has never been opened with a disk
-    /// key.
+    /// Decrypts each data key in `wrapped`, trying the current and then the previous disk key. Stores the
+    /// result at the same index in `secrets`. `wrapped` is empty if the store has never been opened with a
+    /// disk key.
     pub(super) fn unwrap_data_keys(
         &self,
         wrapped: &WrappedKeys,

@@ -53,9 +53,9 @@ impl EncryptedStore {
         Self::open_with_disk_keys(inner, key, None, rng)
     }
 
-    /// Opens the store like [`Self::open`], but optionally protects it with a disk key, which is a per-node
-    /// key that can be rotated. With a disk key, `key` decrypts only the values that were written before the
-    /// disk key was first used.
+    /// Opens the store like [`Self::open`], but can also protect it with a disk key, which is a per-node key
+    /// that can be rotated. If `disk_keys` is set, it protects all new values. `key` is then needed only to
+    /// read values that were written without a disk key.
     ///
     /// # Errors
     /// Fails if the store is encrypted with a different disk key, or if the disk fails.

@@ -65,7 +65,7 @@ fn rejects_moved_or_truncated_value_and_wrong_key() {
     assert!(is_rejected(Tree::Records, b"cut") && is_rejected(Tree::Records, b"empty"));
     assert!(store.scan(Tree::Records, b"", b"z", 9).is_err() && store.last_before(Tree::Log, b"z").is_err());
     assert_eq!(store.get(Tree::Records, b"k").unwrap().unwrap(), SECRET);
-    assert!(open(&disk, 2, 1).get(Tree::Records, b"k").is_err(), "opened with another key");
+    assert!(open(&disk, 2, 1).get(Tree::Records, b"k").is_err(), "decryption with another key must fail");
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn nonces_are_unique_across_crashes() {
             let sealed = store.inner.get(Tree::Records, &[number]).unwrap().unwrap();
             assert!(
                 nonces.insert(sealed[..CIPHERTEXT_HEADER_BYTES].to_vec()),
-                "start {:?}",
+                "nonce reused with key index {:?}",
                 store.current_key_index
             );
         }
@@ -98,7 +98,7 @@ fn cloned_disk_uses_a_different_data_key() {
     assert_eq!(
         sealed[..CIPHERTEXT_HEADER_BYTES],
         other[..CIPHERTEXT_HEADER_BYTES],
-        "the nonces were to be the same"
+        "the test requires identical nonces"
     );
     assert_ne!(sealed, other);
 }
@@ -139,7 +139,7 @@ fn disk_key_rotation_keeps_all_values_readable() {
     assert!(error_message(open_with_disk_key(&disk, 1, 12, Some(10))).contains("previous_disk_key_file"));
     let without = EncryptedStore::open(Arc::new(disk.open()), &[1; 32], &SharedRng::from_seed(5));
     assert!(error_message(without).contains("disk_key_file"));
-    assert!(open_with_disk_key(&disk, 1, 11, None).is_ok(), "a refusal changes nothing");
+    assert!(open_with_disk_key(&disk, 1, 11, None).is_ok(), "a rejected open must change nothing");
 }
 
 #[test]

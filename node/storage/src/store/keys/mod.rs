@@ -21,12 +21,12 @@ use super::{Batch, Store, StoreError, Tree};
 /// release can open its own format and all earlier ones.
 ///
 /// - Format 4 adds per-node disk encryption keys ([`WrappedKeys`]).
-/// - Format 5 adds [`Tree::Deltas`], without which an earlier release would read stale versions of large
-///   sessions. It also applies large batches in smaller chunks.
+/// - Format 5 stores the changed fields of large sessions in [`Tree::Deltas`]. An earlier release would miss
+///   those changes. This format also applies large batches in smaller chunks.
 /// - Format 6 adds a generation number to records, which distinguishes a recreated Redis key from the deleted
 ///   one. An earlier release cannot decode it.
-/// - Format 7 adds retired origins (past node incarnations that version vectors no longer list) to the
-///   partition metadata, and availability zones to the membership.
+/// - Format 7 adds availability zones to the membership. In each partition's metadata, it also records which
+///   past node incarnations have been pruned from the version vector.
 pub const FORMAT_VERSION: u32 = 7;
 
 /// The format version that [`prepend_version_byte`] puts at the start of a stored value.
@@ -83,25 +83,28 @@ pub enum MetaKey {
     Incarnation = 3,
     /// The key of the node's latest startup time, [`LatestStartupTime`].
     LatestStart = 4,
-    /// The key of the [`ClusterId`] that this store belongs to.
+    /// The entry that stores the [`ClusterId`] of the cluster that this store belongs to.
     ClusterId = 5,
     /// The key of the node's [`ReplicaId`].
     ReplicaId = 6,
     /// The key of the node's name, [`NodeName`].
     NodeName = 7,
-    /// The key of the random salts from which the encryption keys for stored values are derived,
-    /// [`DataKeySalts`].
+    /// The entry that stores [`DataKeySalts`]: the random salts from which the data encryption keys are
+    /// derived.
     SealSalts = 8,
-    /// The key of the node weight that this node last reported to the cluster, [`ConfiguredWeight`].
+    /// The entry that stores [`ConfiguredWeight`]: the `node.weight` setting that this node last reported to
+    /// the cluster.
     ConfiguredWeight = 9,
-    /// The key of the cluster key's fingerprint, [`ClusterKeyFingerprint`].
+    /// The entry that stores [`ClusterKeyFingerprint`]: the fingerprint of the secret key that all nodes
+    /// share.
     SealFingerprint = 10,
     /// The key of the saved addresses of other nodes, [`SavedPeerAddresses`].
     Contacts = 11,
-    /// The key of the encryption keys for stored values, which are themselves encrypted with the disk key,
-    /// [`WrappedKeys`].
+    /// The entry that stores [`WrappedKeys`]: the data encryption keys, each encrypted with the node's disk
+    /// key.
     WrappedKeys = 12,
-    /// The key of the marker that says that the disk was restored from an old snapshot, [`RestoredSnapshot`].
+    /// The key of [`DiskRollbackMarker`], the flag that records that the disk was restored from an old
+    /// snapshot.
     RestoredSnapshot = 13,
 }
 
@@ -332,8 +335,8 @@ pub struct FormatVersion(pub u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreId(pub [u8; 16]);
 
-/// The node's restart counter, which identifies its latest startup. It increases by a random step at every
-/// startup.
+/// A number that identifies the node's latest startup. It increases by a random amount each time the node
+/// starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Incarnation(pub u32);
 
@@ -341,7 +344,8 @@ pub struct Incarnation(pub u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LatestStartupTime(pub u64);
 
-/// A marker that tells the next startup that the store was restored from an old disk snapshot.
+/// A stored flag that tells the next startup that the disk was rolled back, which means restored from an old
+/// disk snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoredSnapshot {
     /// Whether the snapshot is older than the tombstone retention period. Such a snapshot must not be used,

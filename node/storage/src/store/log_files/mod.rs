@@ -36,8 +36,8 @@ pub(super) struct LogFiles {
 
 #[derive(Default)]
 struct LogFilesState {
-    /// The usage of each log file, by file number. A file's number is the sequence number of its first frame
-    /// (on-disk record).
+    /// The size and live block count of each log file, by file number. A file's number is the sequence number
+    /// of the first record in it.
     files_by_number: BTreeMap<u64, LogFileUsage>,
     /// The location of the current version of each log block, by block number.
     block_locations: BTreeMap<u64, BlockLocation>,
@@ -214,8 +214,8 @@ impl LogFiles {
 }
 
 impl LogFilesState {
-    /// Sets a block's location, or removes the block if `location` is `None`. Also updates how many blocks
-    /// are still needed in the affected files.
+    /// Records where a log block is stored, or forgets the block if `location` is `None`. Also updates the
+    /// live block counts of the block's old and new files.
     fn set_block_location(&mut self, number: u64, location: Option<BlockLocation>) {
         if let Some(location) = location {
             self.files_by_number.entry(location.file_number).or_default().live_block_count += 1;

@@ -97,8 +97,8 @@ impl LogFiles {
     }
 }
 
-/// Returns the index in `frames` at which a crash cut the log short, if it did. That is the first unsynced
-/// frame that is incomplete or follows a missing frame.
+/// Returns the index of the first frame (on-disk record) that must be discarded after a crash, or `None` if
+/// the log's end is intact. That is the first unsynced frame that is incomplete or follows a missing frame.
 fn find_torn_tail(frames: &[FrameInFile]) -> Option<usize> {
     let synced = frames.iter().map(|(_, found)| found.header.first_unsynced_sequence).max()?;
     let mut expected = synced;

@@ -60,7 +60,7 @@ fn blocks_survive_restarts_and_obsolete_files_are_deleted() {
     assert_eq!(
         summarize_blocks(&LogFiles::open(directory.path()).unwrap()),
         BTreeMap::new(),
-        "what was removed is back"
+        "removed blocks must not reappear"
     );
 }
 
@@ -81,7 +81,7 @@ fn torn_tail_is_truncated_and_writes_continue() {
             assert_eq!(
                 numbers,
                 (1..=surviving_blocks).chain(10..10 + round).collect::<Vec<_>>(),
-                "cut {cut}, round {round}"
+                "truncation {cut}, round {round}"
             );
             write_block(&log, 10 + round, 7, 50);
         }

@@ -50,8 +50,8 @@ impl LogFiles {
     }
 }
 
-/// Returns the lowest block number whose key sorts at or after `bytes`, which need not be a valid key. The
-/// result is a `u128` because it can exceed `u64::MAX`.
+/// Converts an arbitrary range bound, `bytes`, into the lowest block number whose encoded key is greater than
+/// or equal to it. The result is a `u128` because it can exceed `u64::MAX`.
 fn first_block_number_at_or_after(bytes: &[u8]) -> u128 {
     let (number, rest) = bytes.split_at(bytes.len().min(BlockKey::ENCODED_BYTES));
     let mut padded = [0; BlockKey::ENCODED_BYTES];

@@ -17,8 +17,9 @@ use super::layout::{KEY_UPPER_BOUND, SledWritePlan, entry_bytes};
 use super::usage::ScanCursor;
 use super::{SledStore, StoreConfig, WriterState};
 
-/// Compaction is postponed while the stored data shrinks by more than 1/N of its size between two checks,
-/// where N is this value. A compaction at that time would copy data that is about to be deleted.
+/// Sets how fast the stored data must shrink for a compaction to be delayed. With a value of 50, a compaction
+/// does not start if the data shrank by more than 1/50 since the previous check. This avoids copying data
+/// that is about to be deleted.
 const DATA_SHRINK_THRESHOLD_DIVISOR: u64 = 50;
 
 /// The result of one step of background disk maintenance.
@@ -32,11 +33,11 @@ pub enum MaintenanceProgress {
     Compacted,
 }
 
-/// Returns whether the disk usage exceeds the size of the current keys and values (`live_bytes`) by enough to
-/// justify a compaction.
+/// Returns whether the database wastes enough disk space to justify a compaction. `disk_bytes` is its size on
+/// disk, and `live_bytes` is the size of its current keys and values.
 ///
-/// `compacted_disk_bytes` is the disk usage after the last compaction. The usage must have grown by 50% since
-/// then, so that data that compacts poorly is not copied repeatedly.
+/// `compacted_disk_bytes` is the size on disk that a compaction is expected to produce, based on the last
+/// one. `disk_bytes` must exceed it by 50%, so that data that compacts poorly is not copied repeatedly.
 #[must_use]
 pub fn should_compact(
     disk_bytes: u64,
@@ -49,20 +50,21 @@ pub fn should_compact(
         && disk_bytes as f64 > compacted_disk_bytes as f64 * 1.5
 }
 
-/// The input and output sizes of the last compaction since startup.
+/// The size of the data before the most recent compaction, and the size on disk after it. Both are 0 until a
+/// compaction has run since startup.
 #[derive(Clone, Copy, Default)]
 pub(super) struct CompactionSizes {
-    /// The total size of the keys and values when the compaction began, in bytes. The size at the start is
-    /// used because data that is deleted during the compaction may already have been copied, and still takes
-    /// up space.
+    /// The total size of the keys and values when the compaction began, in bytes. The size at the end would
+    /// be too low: data that is deleted after it was copied still takes up space in the new database.
     live_bytes_at_start: u64,
     /// The size of the compacted database on disk, in bytes.
     compacted_disk_bytes: u64,
 }
 
 impl CompactionSizes {
-    /// Estimates the size on disk that a new compaction would produce for `live_bytes` of keys and values.
-    /// The last compaction's output size is scaled down in proportion, but never up.
+    /// Estimates the database's size on disk after a new compaction, given `live_bytes` of keys and values.
+    /// The estimate is the size that the last compaction produced, reduced in proportion if there is less
+    /// data now.
     fn estimate_compacted_disk_bytes(self, live_bytes: u64) -> u64 {
         let share = u128::from(self.compacted_disk_bytes) * u128::from(live_bytes);
         let share =

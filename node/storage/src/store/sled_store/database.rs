@@ -24,10 +24,10 @@ const OPEN_RETRY_DELAY_MS: u64 = 25;
 /// The number of batches after which the writer waits for sled to flush. This works around a deadlock that
 /// occurs in sled 0.34 when too many disk writes are queued.
 ///
-/// To grow its file, sled waits for an earlier truncation while it holds its segment lock
-/// (`SegmentAccountant::bump_tip`). The truncation runs in a pool of seven threads, behind the queued disk
-/// writes, and each of those writes needs the same lock to finish. A batch queues two disk writes, plus one
-/// per segment that it fills. This limit therefore keeps a thread free for the truncation.
+/// sled runs its disk writes and file truncations on a pool of seven threads. Before it grows its file, it
+/// waits for any queued truncation while it holds its segment lock (`SegmentAccountant::bump_tip`). Disk
+/// writes need that lock to finish, so if they occupy all seven threads, the truncation never runs. A batch
+/// queues two disk writes, plus one per segment that it fills, so this limit keeps a thread free.
 const UNFLUSHED_BATCHES_MAX: u64 = 2;
 
 /// An open sled database, with a separate handle for syncing its data file.
@@ -145,7 +145,7 @@ mod tests {
             for number in 0..10 * UNFLUSHED_BATCHES_MAX {
                 database.apply([(&number.to_be_bytes()[..], value)]).unwrap();
             }
-            assert_eq!(database.db.flush().unwrap(), 0, "bytes were left to write");
+            assert_eq!(database.db.flush().unwrap(), 0, "no bytes must be left to flush");
         }
     }
 }

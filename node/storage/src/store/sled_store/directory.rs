@@ -28,11 +28,11 @@ use super::super::StoreError;
 use super::super::files::{io_error_mapper, sync_directory};
 use super::large_batch::JournalFormat;
 
-/// The supported values of the first line of the `CURRENT` file, newest last. That line names the directory
-/// layout.
+/// The data directory formats that this release can open, newest last. The first line of the `CURRENT` file
+/// must be one of these strings.
 ///
-/// Each number is the [`keys::FORMAT_VERSION`] that introduced the layout. There is no line for format 2,
-/// because it did not change the layout.
+/// The number in each string is the [`keys::FORMAT_VERSION`] that introduced that directory layout. Format 2
+/// is absent because it did not change the layout.
 ///
 /// [`keys::FORMAT_VERSION`]: crate::store::keys::FORMAT_VERSION
 const SUPPORTED_FORMAT_LINES: [&str; 2] = [FORMAT_LINE_WITH_LOG_IN_DATABASE, "sojourn store format 3"];
@@ -45,8 +45,8 @@ const SYNCED_TEMP_FILE: &str = "SYNCED.next";
 const DATABASE_DIRECTORY_PREFIX: &str = "db-";
 const LOG_DIRECTORY: &str = "log";
 
-/// The maximum number of retries for the directory lock. A process that has just exited, or a child that it
-/// was starting, may briefly still hold the lock.
+/// The maximum number of retries to lock the data directory. The lock may briefly still be held by a process
+/// that has just exited, or by a child process that inherited it.
 const LOCK_RETRIES_MAX: u32 = 20;
 const LOCK_RETRY_DELAY_MS: u64 = 25;
 
@@ -57,8 +57,8 @@ pub(super) struct DataDirectory {
     /// Whether, at startup, the directory had the old layout that stores the replication log inside the
     /// database instead of in separate files.
     needs_log_migration: bool,
-    /// The highest batch number that this process has written to the `SYNCED` file, which records how far the
-    /// database is known to be synced.
+    /// The highest batch number that this process has saved in the `SYNCED` file. All batches up to that
+    /// number are durable.
     synced_file_batch_number: Mutex<u64>,
     // This file is kept open to hold the lock. The operating system releases the lock when the process exits,
     // even after a crash.
@@ -129,8 +129,8 @@ impl DataDirectory {
         Ok(next)
     }
 
-    /// Makes the new database that a compaction created the current one. The change is durable when this
-    /// returns.
+    /// Makes the database that a compaction has just created the current database. The switch is durable when
+    /// this returns.
     pub(super) fn promote_next_database(&self) -> Result<(), StoreError> {
         let mut current = self.current_database_number.lock();
         let next = current.saturating_add(1);

@@ -25,8 +25,8 @@ use super::super::{Batch, Change, StoreError, Tree};
 const LARGE_BATCH_THRESHOLD_BYTES: usize = 512 << 10;
 const CHECKSUM_BYTES: usize = 16;
 
-/// The format of the journal that saves a large batch while it is applied in chunks: its file name and chunk
-/// size.
+/// The file name and chunk size of a journal. A journal is a file that keeps a copy of a large batch while
+/// the batch is applied in chunks.
 ///
 /// Crash recovery skips the chunks that were already applied, so it must split the batch exactly as the
 /// release that wrote the journal did. Each chunk size therefore has its own file name.
@@ -38,8 +38,8 @@ pub(super) struct JournalFormat {
 
 pub(super) const CURRENT_JOURNAL_FORMAT: JournalFormat =
     JournalFormat { file_name: "BATCH-5", chunk_bytes: 64 << 10 };
-/// The large-batch journal format that releases before data format 5 wrote. It is needed to finish a batch
-/// that was interrupted before an upgrade.
+/// The journal file name and chunk size that releases before data format 5 used for large batches. They are
+/// needed to finish a batch that was interrupted before an upgrade.
 pub(super) const LEGACY_JOURNAL_FORMAT: JournalFormat =
     JournalFormat { file_name: "BATCH", chunk_bytes: 1 << 20 };
 
@@ -100,8 +100,9 @@ fn encode_length_prefix(bytes: &[u8]) -> [u8; 4] {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes()
 }
 
-/// Reads a journal file, and returns the number of the preceding batch together with the saved batch. Returns
-/// `None` if the file is missing or incomplete, in which case none of the batch was applied.
+/// Reads a large batch from its journal file. Returns the sequence number of the batch that was applied just
+/// before it, and the large batch itself. Returns `None` if the file is missing or incomplete, in which case
+/// none of the large batch was applied.
 pub(super) fn load_journal(path: &Path) -> Result<Option<(u64, Batch)>, StoreError> {
     match fs::read(path) {
         Ok(file) => Ok(decode_journal(&file)),
@@ -188,9 +189,9 @@ mod tests {
         let mut bytes = fs::read(&path).unwrap();
         for at in [0, 9, 2_000_000, bytes.len() - 1] {
             bytes[at] ^= 1;
-            assert!(super::decode_journal(&bytes).is_none(), "a damaged batch passes for whole");
+            assert!(super::decode_journal(&bytes).is_none(), "a corrupt journal must be rejected");
             bytes[at] ^= 1;
-            assert!(super::decode_journal(&bytes[..at]).is_none(), "a part passes for the whole");
+            assert!(super::decode_journal(&bytes[..at]).is_none(), "a truncated journal must be rejected");
         }
         remove_journal(&path).unwrap();
         remove_journal(&path).unwrap();

@@ -19,7 +19,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::super::{Batch, Entry, StoreError, Tree};
 use super::database::{SLED_SEGMENT_BYTES, SledDatabase};
 
-/// The maximum size of a value in one sled entry, in bytes. Larger values are split into chunks of this size.
+/// The size of the chunks in which a large value is stored, in bytes. A smaller value is stored whole, in one
+/// sled entry.
 pub(super) const VALUE_CHUNK_BYTES: usize = SLED_SEGMENT_BYTES / 4 / 32;
 const INLINE_VALUE_TAG: u8 = 0;
 const CHUNKED_VALUE_TAG: u8 = 1;
@@ -52,8 +53,8 @@ struct ChunkedValueHeader {
     checksum: u128,
 }
 
-/// Translates `batch` into changes to sled entries. The result depends on the entries that the batch
-/// replaces, so no other write may run until it is applied.
+/// Translates `batch` into the sled writes that carry it out. This reads the existing entries, so no other
+/// write may run until the returned writes have been applied.
 pub(super) fn plan_sled_writes(
     database: &SledDatabase,
     batch: Batch,
@@ -84,8 +85,8 @@ pub(super) fn read_last_batch_number(database: &SledDatabase) -> Result<u64, Sto
     })
 }
 
-/// Reads the value of `key`. Returns `Some(None)` if the key does not exist. Returns `None` if the value is
-/// stored in several chunks that do not match, which can happen during a concurrent write.
+/// Reads the value of `key`, and returns `Some(None)` if the key does not exist. Returns `None` if a large
+/// value's chunks fail their checksum. A concurrent write can cause that, so the caller should retry.
 pub(super) fn read_value(
     database: &SledDatabase,
     tree: Tree,
@@ -97,8 +98,8 @@ pub(super) fn read_value(
     }
 }
 
-/// Returns up to `items_max` entries with `from <= key < to`. Returns `None` if a value is stored in several
-/// chunks that do not match, which can happen during a concurrent write.
+/// Returns up to `items_max` entries with `from <= key < to`. Returns `None` if a large value's chunks fail
+/// their checksum. A concurrent write can cause that, so the caller should retry.
 pub(super) fn scan_entries(
     database: &SledDatabase,
     tree: Tree,
@@ -131,8 +132,8 @@ pub(super) fn scan_keys(
     found.map(|entry| Ok(entry?.0.get(1..).unwrap_or_default().to_vec())).collect()
 }
 
-/// Returns the last entry with `key < to`, or `Some(None)` if there is none. Returns `None` if its value is
-/// stored in several chunks that do not match, which can happen during a concurrent write.
+/// Returns the last entry with `key < to`, or `Some(None)` if there is no such entry. Returns `None` if a
+/// large value's chunks fail their checksum. A concurrent write can cause that, so the caller should retry.
 pub(super) fn last_entry_before(
     database: &SledDatabase,
     tree: Tree,
@@ -146,7 +147,7 @@ pub(super) fn last_entry_before(
     Ok(assemble_value(database, tree, key, &head)?.map(|value| Some((key.to_vec(), value))))
 }
 
-/// Creates the corruption error for a large value whose chunks do not match, although no write is in
+/// Creates the corruption error for a large value whose chunks fail their checksum even though no write is in
 /// progress.
 pub(super) fn inconsistent_chunks_error(tree: Tree) -> StoreError {
     corruption_error(tree, "the chunks of a value are inconsistent")
@@ -225,8 +226,8 @@ impl ChunkedValueHeader {
         head
     }
 
-    /// Decodes `head`, the sled value that is stored under a store key. Returns `None` if it contains the
-    /// value itself, instead of a header for separately stored chunks.
+    /// Decodes the header of a large value that is stored in chunks from `head`, the bytes of the value's
+    /// main sled entry. Returns `None` if the value is small and stored inline, so that it has no header.
     fn decode(tree: Tree, head: &[u8]) -> Result<Option<Self>, StoreError> {
         let unknown = || corruption_error(tree, "unknown entry format");
         match head.split_first() {
@@ -251,8 +252,9 @@ impl ChunkedValueHeader {
     }
 }
 
-/// Returns the store value for `key`. `head` is the sled value under that key, which contains either the
-/// value itself or a header for its chunks. Returns `None` if the chunks do not match the header.
+/// Returns the complete value of `key`. `head` is the key's main sled entry, which contains either the whole
+/// value or a header that describes the value's chunks. Returns `None` if the chunks do not match the
+/// header's length and checksum.
 fn assemble_value(
     database: &SledDatabase,
     tree: Tree,

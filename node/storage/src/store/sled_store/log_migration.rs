@@ -7,14 +7,15 @@ use super::database::SledDatabase;
 use super::directory::{DataDirectory, remove_directory};
 use super::{SledStore, layout};
 
-/// The number of log blocks that the migration copies or removes per batch.
+/// The number of log blocks per batch when the replication log is migrated from the database to separate
+/// files.
 const BLOCKS_PER_BATCH: usize = 64;
 
-/// Opens the log files. If an earlier release stored the replication log inside the database, first copies it
-/// to the files.
+/// Opens the replication log's files. If an earlier release stored the log inside the database, first copies
+/// the log to the files.
 ///
-/// The database keeps its copy until [`SledStore::remove_migrated_log_blocks`] runs. After a crash, one
-/// complete log therefore remains, and the `CURRENT` file says which one.
+/// The database keeps its copy until [`SledStore::remove_migrated_log_blocks`] runs, so a crash always leaves
+/// a complete log. The directory's `CURRENT` file records whether the database or the files contain it.
 pub(super) fn open_or_migrate_log_files(
     directory: &DataDirectory,
     database: &SledDatabase,

@@ -39,9 +39,9 @@ use usage::LiveByteCounter;
 use super::log_files::LogFiles;
 use super::{Batch, Entry, Store, StoreConfig, StoreError, Tree};
 
-/// The number of syncs after startup that each update the `SYNCED` file. That file records the last synced
-/// batch, so that lost data can be detected. Later, only one sync in `SYNCS_PER_SYNCED_FILE_UPDATE` updates
-/// it.
+/// How many syncs after startup each save the last synced batch number to the `SYNCED` file, which is used to
+/// detect lost data. After these, the number is saved only once every `SYNCS_BETWEEN_BATCH_NUMBER_SAVES`
+/// syncs.
 const INITIAL_SYNCS_UPDATING_SYNCED_FILE: u64 = 8;
 const SYNCS_PER_SYNCED_FILE_UPDATE: u64 = 256;
 
@@ -66,14 +66,15 @@ pub struct SledStore {
     directory: DataDirectory,
 }
 
-/// The compaction state that every write must keep up to date. Its mutex also serializes writes.
+/// The state that a write needs exclusive access to: the running total of stored bytes, and any compaction in
+/// progress. The mutex around it also ensures that only one write runs at a time.
 #[derive(Default)]
 struct WriterState {
     live_byte_counter: LiveByteCounter,
     active_compaction: Option<ActiveCompaction>,
     last_compaction_sizes: CompactionSizes,
-    /// The total size of the current keys and values when the need for a compaction was last checked, in
-    /// bytes.
+    /// The total size of the stored keys and values, in bytes, at the last periodic check for whether to
+    /// compact.
     live_bytes_at_last_check: u64,
 }
 
@@ -315,8 +316,8 @@ impl Drop for SledStore {
 }
 
 impl WriterState {
-    /// Applies a batch to the new database that a running compaction is filling, if there is one. A failure
-    /// aborts the compaction, but does not fail the write, which still goes to the current database.
+    /// If a compaction is running, also applies a batch to the compaction's new database. If that fails, the
+    /// compaction is aborted, but the batch is still written to the current database.
     fn mirror_batch_to_compaction(&mut self, plan: &SledWritePlan) {
         if let Some(Err(error)) = self.active_compaction.as_ref().map(|copying| copying.mirror_batch(plan)) {
             sojourn_base::warn!(%error, "disk compaction aborted");

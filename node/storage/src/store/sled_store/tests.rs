@@ -93,7 +93,10 @@ fn rejects_invalid_data_directories() {
 
     fs::remove_file(directory.path().join("CURRENT")).unwrap();
     let error = SledStore::open(directory.path(), config()).err().unwrap();
-    assert!(matches!(error, StoreError::Unusable { .. }), "data without CURRENT was taken for an empty disk");
+    assert!(
+        matches!(error, StoreError::Unusable { .. }),
+        "data without CURRENT must not be treated as an empty disk"
+    );
     assert!(directory.path().join("db-00000001").exists());
 
     fs::write(directory.path().join("CURRENT"), "sojourn store format 1\ndb-00000002\n").unwrap();
@@ -118,7 +121,7 @@ fn large_values_leave_no_blob_files_or_chunks() {
         batch.remove(Tree::Records, number.to_be_bytes());
     }
     store.apply(batch).unwrap();
-    assert!(before > 15_000_000 && scan_live_bytes(&store) < 1_100_000, "pieces were left behind");
+    assert!(before > 15_000_000 && scan_live_bytes(&store) < 1_100_000, "obsolete pieces must be deleted");
 }
 
 #[test]
@@ -140,7 +143,7 @@ fn compaction_keeps_interleaved_writes_and_reclaims_space() {
         match store.run_maintenance_step().unwrap() {
             MaintenanceProgress::Working => {}
             MaintenanceProgress::Compacted => break,
-            MaintenanceProgress::Idle => panic!("no compaction although {before:?}"),
+            MaintenanceProgress::Idle => panic!("compaction did not start at {before:?}"),
         }
         // Write large and small values behind, at and ahead of the compaction's cursor.
         let number = steps * 37 % 600;
@@ -148,7 +151,7 @@ fn compaction_keeps_interleaved_writes_and_reclaims_space() {
         remove(&store, &mut model, (number + 13) % 600);
         steps += 1;
     }
-    assert!(steps > 10, "one step for all tests nothing");
+    assert!(steps > 10, "the test requires a compaction with many steps");
     assert_matches_model(&store, &model);
     let after = store.usage().unwrap();
     assert!(after.disk_bytes < before.disk_bytes / 2, "{before:?} {after:?}");
@@ -207,7 +210,7 @@ fn store_recovers_from_crash_at_any_compaction_step() {
         assert_matches_model(&store, &model);
         let databases = fs::read_dir(crashed.path()).unwrap().map(|entry| entry.unwrap().file_name());
         let databases = databases.filter(|name| name.to_string_lossy().starts_with("db-")).count();
-        assert_eq!(databases, 1, "left behind after {name}");
+        assert_eq!(databases, 1, "only one database must remain after {name}");
     };
     let mut before_the_swap = tempfile::tempdir().unwrap();
     store.begin_compaction(&mut store.writer_state.lock()).unwrap();
@@ -251,9 +254,12 @@ fn should_compact_applies_all_thresholds() {
     let config =
         StoreConfig { compaction_bytes_min: 1_000, compaction_ratio_max: 2.0, ..StoreConfig::default() };
     assert!(should_compact(2_001, 1_000, 0, &config));
-    assert!(!should_compact(2_000, 1_000, 0, &config), "the ratio is not passed");
-    assert!(!should_compact(999, 1, 0, &config), "the disk is too small to bother");
-    assert!(!should_compact(3_000, 1_000, 2_500, &config), "little has changed since the last");
+    assert!(!should_compact(2_000, 1_000, 0, &config), "must not compact unless the ratio is exceeded");
+    assert!(!should_compact(999, 1, 0, &config), "must not compact below the minimum size");
+    assert!(
+        !should_compact(3_000, 1_000, 2_500, &config),
+        "must not compact after little growth since the last compaction"
+    );
     assert!(should_compact(4_000, 1_000, 2_500, &config));
     assert!(should_compact(1_000, 0, 0, &config));
 }
@@ -283,10 +289,10 @@ fn reclaims_space_once_deletions_stop() {
             assert_eq!(check(), Some(MaintenanceProgress::Compacted));
         }
         let before = store.disk_bytes().unwrap();
-        assert_eq!(check(), Some(MaintenanceProgress::Idle), "more may be about to go");
+        assert_eq!(check(), Some(MaintenanceProgress::Idle), "compaction must wait until deletions stop");
         assert_eq!(check(), Some(MaintenanceProgress::Compacted));
         assert!(store.disk_bytes().unwrap() < before / 3);
-        assert_eq!(check(), Some(MaintenanceProgress::Idle), "the same data is not copied again");
+        assert_eq!(check(), Some(MaintenanceProgress::Idle), "unchanged data must not be compacted again");
         assert_matches_model(&store, &model);
     }
 }
@@ -336,13 +342,16 @@ fn bit_flip_on_disk_never_returns_wrong_data() {
         fs::write(damaged.path().join("db-00000001/db"), flipped).unwrap();
         match SledStore::open(damaged.path(), config()) {
             Ok(store) => match store.scan(Tree::Records, b"", &[0xff; 5], usize::MAX) {
-                Ok(found) => assert!(found.into_iter().eq(model.clone()), "bit {bit} changed what is read"),
+                Ok(found) => assert!(
+                    found.into_iter().eq(model.clone()),
+                    "flipping bit {bit} silently changed the data"
+                ),
                 Err(_) => errors += 1,
             },
             Err(_) => errors += 1,
         }
     }
-    assert!(errors > 0, "no flip hit anything that matters");
+    assert!(errors > 0, "at least one bit flip must cause an error");
 }
 
 /// Creates a store in the format of earlier releases, with the log in the database.
@@ -367,7 +376,7 @@ fn log_migration_completes_after_interruption() {
         assert!((1..=150_u64).map(|n| (BlockKey(n).encode(), vec![n as u8; 20_000])).eq(blocks));
         let left =
             layout::scan_keys(&store.database.read(), Tree::Log, &[], &BlockKey::upper_bound(), 9).unwrap();
-        assert!(left.is_empty(), "the database still has them");
+        assert!(left.is_empty(), "migrated log blocks must be removed from the database");
     };
     let interrupted = tempfile::tempdir().unwrap();
     copy_directory(directory.path(), interrupted.path());
@@ -379,7 +388,7 @@ fn log_migration_completes_after_interruption() {
     let current = fs::read_to_string(directory.path().join("CURRENT")).unwrap();
     assert!(
         current.starts_with("sojourn store format 3\n"),
-        "earlier releases would miss the log: {current}"
+        "the format must be bumped to lock out earlier releases: {current}"
     );
     let again = SledStore::open(directory.path(), config()).unwrap();
     blocks(&again);
@@ -424,11 +433,7 @@ fn interrupted_large_batch_is_completed_on_open() {
         assert_eq!(versions(&opened), [2].into(), "{applied} pieces were applied");
         assert!(!crashed.path().join(form.file_name).exists());
         let number = opened.last_batch_number.load(Ordering::Acquire);
-        assert_eq!(
-            number,
-            after + pieces as u64,
-            "a second crash on the way would pass for the end of the batch"
-        );
+        assert_eq!(number, after + pieces as u64, "recovery must advance the batch number past every piece");
         store.apply(version(1)).unwrap();
     }
     // A power loss dropped the preceding batch, so the journaled batch must be discarded.
@@ -464,9 +469,9 @@ fn rejects_writes_after_partly_applied_large_batch() {
     };
     damage(&store, Some(&[9]));
     let error = store.apply(batch.clone()).unwrap_err();
-    assert!(matches!(error, StoreError::Io { .. }), "a node would go on with this disk after: {error}");
+    assert!(matches!(error, StoreError::Io { .. }), "expected a fatal I/O error, got: {error}");
     let written = store.get(Tree::Records, &0_u32.to_be_bytes()).unwrap();
-    assert!(written.is_some(), "it failed before the first piece, which tests nothing");
+    assert!(written.is_some(), "the test requires a failure after the first piece");
     let mut later = Batch::default();
     later.put(Tree::Records, 0_u32.to_be_bytes(), b"later");
     assert!(store.apply(later).is_err() && store.sync().is_err());

@@ -9,7 +9,7 @@ use super::layout::SledWritePlan;
 #[derive(Default)]
 pub(super) struct LiveByteCounter {
     counted_bytes: u64,
-    /// How far the scan that counts the existing entries after startup has progressed.
+    /// The position of the scan that measures the existing entries after startup.
     scan_cursor: ScanCursor,
 }
 
@@ -56,14 +56,15 @@ impl LiveByteCounter {
         self.scan_cursor.resume_key()
     }
 
-    /// Adds the bytes that one scan step has counted, and advances the cursor to `reached`.
+    /// Adds the size of the entries that one step of the startup scan has read, and records that the scan has
+    /// advanced to `reached`.
     pub(super) fn add_scanned_bytes(&mut self, bytes: u64, reached: ScanCursor) {
         self.counted_bytes += bytes;
         self.scan_cursor = reached;
     }
 
-    /// Updates the total for a batch that was applied. Keys that the counting scan has not reached yet are
-    /// ignored, because the scan will count them.
+    /// Adjusts the total size of the stored data after a batch was applied. Ignores keys that the startup
+    /// scan of existing entries has not reached yet, because that scan will count them.
     pub(super) fn account_for_batch(&mut self, plan: &SledWritePlan) {
         for (key, change) in &plan.changes_by_sled_key {
             if self.scan_cursor.has_passed(key) {

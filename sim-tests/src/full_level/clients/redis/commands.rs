@@ -30,8 +30,9 @@ fn key_name(key: WorkloadKey) -> String {
     }
 }
 
-/// Formats `command` as one or more inline Redis commands. `id` identifies the request, and is also the value
-/// that it writes. The reply to the last line counts as the request's reply.
+/// Formats `command` as one or more lines of inline Redis commands. `id` is the request's unique ID, which
+/// writes also use as their value. With several lines, as in a transaction, the reply to the last line is the
+/// result.
 pub(super) fn format_command_lines(id: usize, key: WorkloadKey, command: WorkloadCommand) -> Vec<String> {
     let name = key_name(key);
     let pair = format!("{name}:a {name}:b");

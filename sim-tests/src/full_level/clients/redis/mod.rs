@@ -71,13 +71,14 @@ struct PooledConnection {
     connection: RedisConnection,
     id: usize,
     node: NodeId,
-    /// The node's start count when the connection was opened. The connection is dead once the node restarts.
+    /// How many times the node had been started when this connection was opened. A higher count means that
+    /// the node has restarted, and the connection is dead.
     node_start_count: u32,
 }
 
 impl ConnectionPool {
-    /// Runs one task of the Redis workload on a pooled connection. On failure, abandons the task, closes the
-    /// connection and returns `None`.
+    /// Runs one Redis client task, such as a pipeline or taking a lock, on a pooled connection. If a command
+    /// fails, closes the connection, skips the rest of the task and returns `None`.
     async fn run_task(self, step: ScheduledRedisTask) -> Option<()> {
         let mut pooled = self.acquire_connection(step.node_selector).await?;
         match step.task {
@@ -117,8 +118,9 @@ impl ConnectionPool {
         Some(())
     }
 
-    /// Returns a connection to one of the region's running members, reusing an idle connection if possible.
-    /// `choice` selects the member, which does not have to be ready.
+    /// Returns a connection to a running cluster member in this region, reusing an idle connection if
+    /// possible. `choice` is an index into the list of those members, modulo its length. The member does not
+    /// have to be ready.
     async fn acquire_connection(&self, choice: usize) -> Option<PooledConnection> {
         let context = &self.context;
         let non_members = context.shared_state.progress.lock().non_member_nodes.clone();
@@ -152,8 +154,8 @@ impl ConnectionPool {
         })
     }
 
-    /// Sends the commands as one pipeline, and records each request and reply. Returns the ID and the reply
-    /// of the last command, or `None` if any command failed.
+    /// Sends `commands` as one pipeline, and records each request and reply. Returns the request ID and the
+    /// reply of the last command, or `None` if any command failed.
     async fn send_pipeline(
         &self,
         pooled: &mut PooledConnection,

@@ -1,10 +1,11 @@
-//! Compresses fragments by splitting each into a reusable template, its *shape*, and its variable fields.
+//! Compresses fragments by splitting each into a reusable template (also called its *shape*) and the values
+//! for the template's placeholders.
 //!
-//! A node's writes repeat a few shapes. They have the same namespace, timeouts and attribute names, and
-//! differ in their timestamps, sequence numbers and values. Once two nodes have both cached a shape, they
-//! need to send only the variable fields.
+//! A node's writes repeat a few templates. They have the same namespace, timeouts and attribute names, and
+//! differ in their timestamps, sequence numbers and values. Once two nodes have both cached a template, they
+//! need to send only the placeholder values.
 //!
-//! Only touches and attribute writes have shapes. Logins, counters, sets and revocations are too rare and
+//! Only touches and attribute writes use templates. Logins, counters, sets and revocations are too rare and
 //! varied.
 
 use bytes::Bytes;
@@ -23,8 +24,8 @@ const TEMPLATE_LITERAL_BYTES_MAX: usize = 256;
 /// a template.
 const PLACEHOLDERS_MAX: usize = 64;
 
-/// A template that compresses similar replicated changes (fragments). It consists of their constant bytes,
-/// with placeholders for the fields that vary.
+/// A template for compressing encoded writes during replication. It contains the bytes that similar writes
+/// share, and placeholders for the fields that vary, such as timestamps and values.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FragmentShape {
     literal_bytes: Vec<u8>,
@@ -45,8 +46,8 @@ enum Placeholder {
     AttributeValue(u8),
 }
 
-/// The fields that vary between similar replicated changes. They fill the placeholders of a `FragmentShape`
-/// template.
+/// The fields that vary between similar replicated writes, such as timestamps and attribute values. They fill
+/// the placeholders of a `FragmentTemplate`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct VariableFields {
     /// The sequence number of the write.
@@ -58,7 +59,8 @@ pub struct VariableFields {
     pub created_hlc: u64,
     /// The time of the session's last use, in milliseconds since the Unix epoch.
     pub last_seen_ms: u64,
-    /// The sequence numbers of the earlier writes that the attribute writes had seen, in encoding order.
+    /// The sequence numbers in the causal context (version vector) of each written attribute, in encoding
+    /// order.
     pub causal_context_seqs: Vec<u64>,
     /// The written attribute values, in encoding order.
     pub attribute_values: Vec<Bytes>,
@@ -119,10 +121,11 @@ impl FragmentShape {
     }
 }
 
-/// Splits an encoded change into a reusable template and its variable fields. `seq` is the sequence number of
-/// the write. Returns `None` if the change is not suitable for a template.
+/// Splits an encoded change (`fragment`) into a reusable template and the values for its placeholders.
+/// `write_seq` is the sequence number of the write. Returns `None` if the change is not suitable for a
+/// template.
 ///
-/// The result depends only on the arguments, and [`FragmentShape::fill_placeholders`] reverses the split.
+/// The result depends only on the arguments, and [`FragmentTemplate::fill_placeholders`] reverses the split.
 pub fn split_fragment(fragment: &Bytes, write_seq: u64) -> Option<(FragmentShape, VariableFields)> {
     let mut splitter = FragmentSplitter {
         fragment,
@@ -193,8 +196,8 @@ impl<'a> FragmentSplitter<'a> {
         self.reader.finish()
     }
 
-    /// Splits one attribute into constant bytes and placeholders. Fails unless the attribute contains exactly
-    /// one write, with the expected sequence number.
+    /// Parses one attribute, and adds its constant bytes and placeholders to the template. Fails unless the
+    /// attribute contains exactly one write, whose sequence number is `write_seq`.
     fn split_attribute_register(&mut self) -> Result<(), DecodeError> {
         let head = self.reader.read_varint()?;
         let seq = self.read_placeholder(Placeholder::WriteSeq, Reader::read_varint)?;

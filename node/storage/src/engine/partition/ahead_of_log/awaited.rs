@@ -9,18 +9,19 @@ use sojourn_model::session::{Origin, VersionVector};
 
 use super::{LOG_ENTRY_WAIT_TIMEOUT, vector_part_ahead_of};
 
-/// Writes that arrived in a peer's full state, and whose log entries are still awaited. One value covers
-/// either a single record, or all records that a peer is copying to this node.
+/// The log entries that this node is waiting for, because their writes already arrived inside a peer's copy
+/// of a record. One value tracks either a single record, or all records of a partition that a peer is copying
+/// to this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct AwaitedWrites {
-    /// The writes that the record definitely contains. It omits those that the partition had already received
-    /// at the time of the merge.
+    /// The writes that the record definitely contains, because they were in a peer's copy that was merged
+    /// into it. Writes whose log entries had already arrived by then are left out.
     pub(super) known_contained_writes: VersionVector,
     awaited_by_origin: BTreeMap<Origin, AwaitedLogEntry>,
 }
 
-/// The newest write from one origin (node incarnation) that a record may contain, and the deadline by which
-/// its log entry should arrive.
+/// A log entry that this node is waiting for, and the deadline for its arrival. It is the newest write from
+/// its origin (node incarnation) that a record may already contain.
 ///
 /// The deadline is extended only when a newer write is seen. Otherwise, a write that was lost with its node
 /// would be awaited for as long as any peer reports it.
@@ -31,8 +32,9 @@ struct AwaitedLogEntry {
 }
 
 impl AwaitedWrites {
-    /// Restores the state that a checkpoint saved. Deadlines are not persisted, so the caller must set them
-    /// with [`Self::reset_deadlines`].
+    /// Recreates the awaited log entries from the version vectors that a checkpoint saved. `seen` has the
+    /// newest awaited entry of each origin. Deadlines are not persisted, so the caller must set them with
+    /// [`Self::reset_deadlines`].
     pub(super) fn from_checkpoint(known_contained_writes: VersionVector, seen: VersionVector) -> Self {
         let awaited = |(origin, seq)| (origin, AwaitedLogEntry { seq, deadline: Duration::ZERO });
         Self { known_contained_writes, awaited_by_origin: seen.dots.into_iter().map(awaited).collect() }
@@ -44,8 +46,9 @@ impl AwaitedWrites {
             .for_each(|awaited| awaited.deadline = now + LOG_ENTRY_WAIT_TIMEOUT);
     }
 
-    /// Starts waiting for the log entries of the writes in `ahead`. Also remembers that the record definitely
-    /// contains the writes in `confirmed`, except for those that `received` already covers.
+    /// Starts waiting for the log entries of `writes_to_await`, and gives each new entry a deadline. Also
+    /// remembers that the record definitely contains `guaranteed_writes`. `received` is the version vector of
+    /// the log entries that have already arrived.
     pub(super) fn start_awaiting_writes(
         &mut self,
         confirmed: &VersionVector,
@@ -62,8 +65,8 @@ impl AwaitedWrites {
         }
     }
 
-    /// Drops the writes whose log entries have arrived or have timed out, and adds the timed-out ones to
-    /// `abandoned`. Returns whether any writes remain.
+    /// Stops waiting for the log entries that have arrived (`received` covers them) or are past their
+    /// deadlines. Adds the overdue entries to `timed_out`. Returns whether any entry is still awaited.
     pub(super) fn retain_pending_writes(
         &mut self,
         received: &VersionVector,
@@ -80,7 +83,8 @@ impl AwaitedWrites {
         !self.awaited_by_origin.is_empty()
     }
 
-    /// Returns the writes whose log entries have neither arrived nor timed out.
+    /// Returns a version vector of the log entries that are still awaited: `received` does not cover them,
+    /// and their deadlines have not passed.
     pub(super) fn pending_writes(&self, received: &VersionVector, now: Duration) -> VersionVector {
         let ahead = self
             .awaited_by_origin
@@ -95,14 +99,15 @@ impl AwaitedWrites {
     }
 }
 
-/// The maximum number of origins (node incarnations) for which a timed-out write is remembered. At the limit,
-/// the first origin in sort order is dropped.
+/// The maximum number of origins (node incarnations) for which this node remembers that it gave up waiting
+/// for a log entry. At the limit, the first origin in sort order is forgotten.
 const TIMED_OUT_ORIGINS_MAX: usize = 1_024;
 
-/// The writes whose log entries did not arrive before their deadlines.
+/// The log entries that this node gave up waiting for, because they did not arrive before their deadlines.
+/// Remembering them prevents another wait for the same entry.
 ///
 /// If more entries from the same origin (node incarnation) arrive later, delivery was only slow, and the
-/// write can be awaited again.
+/// entry can be awaited again.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct TimedOutWrites {
     latest_by_origin: BTreeMap<Origin, TimedOutWrite>,
@@ -112,8 +117,8 @@ pub(super) struct TimedOutWrites {
 struct TimedOutWrite {
     /// The highest sequence number whose log entry did not arrive in time.
     seq: u64,
-    /// The highest sequence number that the partition had received from the same origin, without gaps, when
-    /// the wait timed out.
+    /// How far the partition had received this origin's log entries when the wait timed out, as a sequence
+    /// number. If that number later grows, the origin is still delivering entries.
     received_seq_at_timeout: u64,
 }
 
@@ -130,7 +135,8 @@ impl TimedOutWrites {
         }
     }
 
-    /// Returns the writes in `seen` whose log entries have neither arrived nor timed out.
+    /// Returns the part of `seen` whose log entries are still worth waiting for. It leaves out the entries
+    /// that have arrived (`received` covers them), and those for which an earlier wait timed out.
     pub(super) fn writes_still_expected(
         &self,
         seen: &VersionVector,

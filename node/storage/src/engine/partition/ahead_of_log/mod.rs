@@ -20,31 +20,37 @@ use sojourn_model::session::{Key, VersionVector};
 use crate::engine::codec::{ByteReader, MalformedDataError, put_number, put_version_vector};
 use awaited::{AwaitedWrites, TimedOutWrites};
 
-/// The maximum number of records per partition for which missing log entries are tracked. At the limit, the
-/// record whose wait would time out first is no longer tracked.
+/// The maximum number of records per partition that can be waiting for the log entries of writes that they
+/// already contain. At the limit, this node stops waiting for the record with the earliest deadline.
 const TRACKED_RECORDS_MAX: usize = 1_024;
 
-/// How long to wait for the log entry of a write that a record already contains. The wait restarts at
-/// startup. It is limited because an entry that was lost with its node never arrives, and requests whose
-/// causal tokens include that write would otherwise never succeed.
+/// How long to wait for a write's log entry after the write itself arrived inside a peer's copy of a record.
+/// The wait starts over after a restart.
+///
+/// Causal tokens include the write during the wait. An entry that was lost with its node never arrives, so
+/// without a timeout, requests with those tokens would never succeed.
 const LOG_ENTRY_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The writes that a partition's records contain although their log entries have not arrived yet. Such writes
-/// come from merging a peer's full state, and the partition's version vector does not cover them.
+/// Tracks the writes that arrived inside a peer's copy of a record, until their log entries arrive too. The
+/// partition's version vector does not cover these writes yet. Readers can already see them, so causal tokens
+/// must include them.
 ///
 /// In all methods, `received` is the partition's version vector.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct WritesAheadOfLog {
     awaited_by_record: BTreeMap<Key, AwaitedWrites>,
-    /// The writes that an unfinished transfer (a copy of the partition from a peer) may have brought into any
-    /// record.
+    /// The log entries that are awaited because a peer is copying the whole partition to this node (a
+    /// transfer). Their writes may already be in any record.
     awaited_from_transfer: Option<AwaitedWrites>,
     timed_out_writes: TimedOutWrites,
 }
 
 impl WritesAheadOfLog {
-    /// Tracks the writes that merging a peer's full state brought into the record at `key`. The state
-    /// contains every write to that record that `confirmed` covers, and no write that `seen` does not cover.
+    /// Remembers the writes in a peer's copy of the record at `key`, so that causal tokens include them until
+    /// their log entries arrive.
+    ///
+    /// The copy definitely contains `guaranteed_writes`, and contains nothing beyond `possible_writes`.
+    /// `received` is the partition's version vector.
     pub(super) fn track_merged_state(
         &mut self,
         key: Key,
@@ -69,8 +75,11 @@ impl WritesAheadOfLog {
             .start_awaiting_writes(confirmed, &ahead, received, now);
     }
 
-    /// Tracks the writes in a batch of records that a peer has copied to this node. Call this before merging
-    /// the batch. `seen` covers all writes that the records may contain.
+    /// Remembers the writes in a batch of records from a peer, so that causal tokens include them until their
+    /// log entries arrive. Call this before merging the batch.
+    ///
+    /// `possible_writes` covers every write that the batch may contain. `received` is the partition's version
+    /// vector.
     pub(super) fn track_transfer(&mut self, seen: &VersionVector, received: &VersionVector, now: Duration) {
         self.prune_transfer_writes(received, now);
         let ahead = self.timed_out_writes.writes_still_expected(seen, received);
@@ -99,7 +108,7 @@ impl WritesAheadOfLog {
         }
     }
 
-    /// Stops tracking the writes whose log entries have arrived or have timed out.
+    /// Stops waiting for every log entry that has arrived (`received` covers it) or is past its deadline.
     fn prune_all_awaited_writes(&mut self, received: &VersionVector, now: Duration) {
         self.prune_transfer_writes(received, now);
         self.awaited_by_record
@@ -111,8 +120,9 @@ impl WritesAheadOfLog {
             .take_if(|ahead| !ahead.retain_pending_writes(received, now, &mut self.timed_out_writes));
     }
 
-    /// Stops tracking the writes whose log entries have arrived or have timed out. Checks only the writes of
-    /// the record at `key`, and those of an unfinished transfer.
+    /// Stops waiting for the log entries of the record at `key` that have arrived or are past their
+    /// deadlines. This includes the entries that are awaited for a copy of the whole partition, because their
+    /// writes may be in any record.
     fn prune_record_writes(&mut self, key: &Key, received: &VersionVector, now: Duration) {
         self.prune_transfer_writes(received, now);
         let ahead = self.awaited_by_record.get_mut(key);
@@ -122,8 +132,8 @@ impl WritesAheadOfLog {
         }
     }
 
-    /// Extends `seen` with the writes that the record at `key` may contain although their log entries have
-    /// not arrived.
+    /// Adds to `vector` the writes that the record at `key` may already contain, but whose log entries have
+    /// not arrived yet. `received` is the partition's version vector.
     pub(super) fn extend_vector_for_record(
         &mut self,
         key: &Key,
@@ -141,8 +151,8 @@ impl WritesAheadOfLog {
         ahead.for_each(|ahead| seen.merge(ahead.pending_writes(received, now)));
     }
 
-    /// Extends `seen` with the writes that any record of the partition may contain although their log entries
-    /// have not arrived.
+    /// Adds to `vector` the writes that any of the partition's records may already contain, but whose log
+    /// entries have not arrived yet. `received` is the partition's version vector.
     pub(super) fn extend_vector_for_all_records(
         &self,
         seen: &mut VersionVector,
@@ -153,9 +163,9 @@ impl WritesAheadOfLog {
         ahead.for_each(|ahead| seen.merge(ahead.pending_writes(received, now)));
     }
 
-    /// Returns `required` without the writes that the record at `key` is known to have received through a
-    /// peer's full state. The remaining writes must have arrived as log entries for the record to satisfy
-    /// `required`. Returns `None` if the record is not tracked.
+    /// Returns the version vector `required`, minus the writes that the record at `key` definitely received
+    /// inside a peer's copy. The caller must check the remaining writes against the partition's version
+    /// vector. Returns `None` if the record is not waiting for any log entry.
     pub(super) fn writes_not_known_in_record(
         &self,
         key: &Key,
@@ -167,13 +177,13 @@ impl WritesAheadOfLog {
         Some(VersionVector { dots: unconfirmed_writes.map(|(origin, seq)| (*origin, *seq)).collect() })
     }
 
-    /// Stops tracking a record that was removed.
+    /// Stops waiting for the log entries of a record that was deleted.
     pub(super) fn remove_record(&mut self, key: &Key) {
         self.awaited_by_record.remove(key);
     }
 
-    /// Forgets which writes a record definitely contains, because the record was lost on disk. The writes
-    /// that it may have contained stay tracked, because earlier readers may have seen them.
+    /// Handles the loss of a record on disk, by forgetting which writes it definitely contained. Its log
+    /// entries are still awaited, because earlier readers may have seen those writes.
     pub(super) fn mark_record_lost(&mut self, key: &Key) {
         if let Some(ahead) = self.awaited_by_record.get_mut(key) {
             ahead.known_contained_writes = VersionVector::new();
@@ -189,11 +199,16 @@ impl WritesAheadOfLog {
             .for_each(|ahead| ahead.reset_deadlines(now));
     }
 
-    /// Encodes the writes whose log entries have neither arrived nor timed out.
+    /// Encodes the writes that are still waiting for their log entries, so that a checkpoint can persist
+    /// them.
     ///
-    /// The first byte is 1 if a version vector for an unfinished transfer follows, and 0 otherwise. Next
-    /// comes the number of records. Each record has its key, a vector of the writes that it definitely
-    /// contains, and a vector of those that it may contain.
+    /// The format is:
+    ///
+    /// 1. A byte that is 1 while entries are awaited for a transfer (a copy of the partition from a peer),
+    ///    and 0 otherwise. A 1 is followed by the version vector of those entries.
+    /// 2. The number of records.
+    /// 3. For each record: its key, a vector of the writes that it definitely contains, and a vector of those
+    ///    that it may contain.
     pub(super) fn encode(&self, received: &VersionVector, now: Duration, out: &mut Vec<u8>) {
         let awaited = |ahead: &AwaitedWrites| {
             Some(ahead.pending_writes(received, now)).filter(|seen| !seen.dots.is_empty())

@@ -32,7 +32,7 @@ fn tracks_record_until_its_entries_arrive() {
     assert_eq!(
         ahead.writes_not_known_in_record(&key(1), &all),
         Some(vector(&[(2, 9)])),
-        "it may have been read before"
+        "unconfirmed writes must not count as known in the record"
     );
     assert_eq!(ahead.writes_not_known_in_record(&key(1), &confirmed), Some(vector(&[])));
     assert_eq!(ahead.writes_not_known_in_record(&key(2), &all), None);
@@ -67,7 +67,11 @@ fn full_tracker_drops_arrived_records_before_evicting_the_oldest() {
             && ahead.writes_not_known_in_record(&key(7), &late).is_some()
     );
     ahead.track_merged_state(key(2_000), (&late, &late), &received, Duration::from_secs(3));
-    assert_eq!(ahead.awaited_by_record.len(), TRACKED_RECORDS_MAX, "what is noted already needs no room");
+    assert_eq!(
+        ahead.awaited_by_record.len(),
+        TRACKED_RECORDS_MAX,
+        "re-tracking a record must not evict another"
+    );
     ahead.track_merged_state(key(1), (&early, &early), &early, Duration::from_secs(3));
     ahead.track_merged_state(
         key(2_001),
@@ -75,7 +79,7 @@ fn full_tracker_drops_arrived_records_before_evicting_the_oldest() {
         &late,
         Duration::from_secs(3),
     );
-    assert_eq!(ahead.awaited_by_record.len(), 1, "all others have come");
+    assert_eq!(ahead.awaited_by_record.len(), 1, "records whose entries have arrived must be dropped");
 }
 
 #[test]
@@ -100,7 +104,7 @@ fn encoding_keeps_only_awaited_writes() {
     assert_eq!(
         restored(&received, LOG_ENTRY_WAIT_TIMEOUT),
         WritesAheadOfLog::default(),
-        "a start does not wait for it again"
+        "timed-out writes must not be awaited after a restart"
     );
     let received = vector(&[(1, 2), (2, 3), (3, 1)]);
     let mut restored = restored(&received, Duration::ZERO);
@@ -110,7 +114,11 @@ fn encoding_keeps_only_awaited_writes() {
         vector(&[(1, 2), (2, 9), (3, 1)])
     );
     restored.mark_record_lost(&key(1));
-    assert_eq!(restored.writes_not_known_in_record(&key(1), &late), Some(late), "the disk has lost it");
+    assert_eq!(
+        restored.writes_not_known_in_record(&key(1), &late),
+        Some(late),
+        "a lost record must not count as having the writes"
+    );
 }
 
 #[test]
@@ -121,14 +129,18 @@ fn transfer_writes_apply_to_every_record() {
     ahead.track_transfer(&vector(&[(1, 3), (2, 1)]), &received, Duration::ZERO);
     let all = vector(&[(1, 4), (2, 1)]);
     assert_eq!(visible_writes(&mut ahead, &received, LOG_ENTRY_WAIT_TIMEOUT / 2), all);
-    assert_eq!(ahead.writes_not_known_in_record(&key(1), &all), None, "who knows which of them it has");
+    assert_eq!(
+        ahead.writes_not_known_in_record(&key(1), &all),
+        None,
+        "a transfer's writes must not count as known in any one record"
+    );
     let mut all_seen = received.clone();
     ahead.extend_vector_for_all_records(&mut all_seen, &received, LOG_ENTRY_WAIT_TIMEOUT / 2);
     assert_eq!(all_seen, all);
     assert_eq!(
         (visible_writes(&mut ahead, &received, LOG_ENTRY_WAIT_TIMEOUT), ahead.awaited_from_transfer),
         (received, None),
-        "or for ever"
+        "a transfer's writes must not be awaited past the timeout"
     );
 }
 
@@ -149,15 +161,22 @@ fn repeated_merges_do_not_extend_the_timeout() {
         assert_eq!(merge_and_read(&mut ahead, 1, Duration::ZERO), vector(&[(1, 4), (2, 1)]));
         assert_eq!(merge_and_read(&mut ahead, 2, LOG_ENTRY_WAIT_TIMEOUT / 2), vector(&[(1, 4), (2, 2)]));
         for now in [LOG_ENTRY_WAIT_TIMEOUT, LOG_ENTRY_WAIT_TIMEOUT + LOG_ENTRY_WAIT_TIMEOUT / 4] {
-            assert_eq!(merge_and_read(&mut ahead, 2, now), vector(&[(2, 2)]), "the other was lost");
+            assert_eq!(
+                merge_and_read(&mut ahead, 2, now),
+                vector(&[(2, 2)]),
+                "a repeated merge must not extend a lost write's timeout"
+            );
         }
         assert_eq!(
             merge_and_read(&mut ahead, 3, LOG_ENTRY_WAIT_TIMEOUT * 9),
             vector(&[(2, 3)]),
-            "its origin goes on"
+            "a new write from the same origin must be tracked"
         );
         ahead.track_merged_state(key(2), (&lost, &lost), &received, LOG_ENTRY_WAIT_TIMEOUT);
-        assert!(!ahead.awaited_by_record.contains_key(&key(2)), "nor for another record");
+        assert!(
+            !ahead.awaited_by_record.contains_key(&key(2)),
+            "lost writes must not be awaited for another record"
+        );
     }
 }
 

@@ -15,16 +15,16 @@ use sojourn_model::session::{Dot, Origin, RetiredOrigins, VersionVector};
 use super::ranges::DotRanges;
 use crate::engine::codec::{ByteReader, MalformedDataError, put_number, put_origin, put_version_vector};
 
-/// The maximum number of sequence number ranges per partition for entries that arrived out of order. An entry
-/// that would need another range is dropped, and gossip delivers it later.
+/// The maximum number of sequence number ranges that a partition uses to track log entries that arrived out
+/// of order. At the limit, further out-of-order entries are dropped, and gossip delivers them later.
 const OUT_OF_ORDER_RANGES_MAX: usize = 65_536;
 
 /// The maximum number of invalid log entries whose IDs (dots) are remembered per partition. At the limit, the
 /// lowest ID is forgotten.
 const REJECTED_DOTS_MAX: usize = 1_024;
 
-/// The maximum number of sequence number ranges per partition that are remembered as skipped, because no
-/// replica had their entries.
+/// The maximum number of skipped sequence number ranges that a partition remembers. A range is skipped when
+/// no replica has its log entries.
 const SKIPPED_RANGES_MAX: usize = 1_024;
 
 /// How long this node reports an invalid log entry as missing, in milliseconds, so that a peer with an intact
@@ -53,15 +53,15 @@ pub(in crate::engine) struct ReceivedDots {
     /// The IDs of the writes that were skipped because no replica has their log entries. `contiguous_vector`
     /// counts them as received.
     skipped_dots: DotRanges,
-    /// The IDs of the writes whose log entries were invalid. They still count as received, so that they leave
-    /// no gap. Each maps to the time of its rejection in milliseconds since the Unix epoch, or to 0 right
-    /// after decoding.
+    /// Maps the ID of each write whose log entry was invalid to the time of its rejection, in milliseconds
+    /// since the Unix epoch. These writes still count as received, so that they leave no gap in the version
+    /// vector. The times are not persisted, and are 0 after loading from disk.
     rejected_at_ms_by_dot: BTreeMap<Dot, u64>,
     /// The past node incarnations that are no longer tracked individually, because every replica has all of
     /// their writes.
     retired_origins: RetiredOrigins,
-    /// The last sequence number of each origin that was recently retired (removed from the version vector).
-    /// It shows whether a given write from that origin was received or lost.
+    /// The final sequence number of each past node incarnation (origin) that was recently removed from the
+    /// version vector. A write from that origin with a higher number never arrived here.
     last_seqs_of_retired_origins: VersionVector,
 }
 
@@ -93,8 +93,8 @@ impl ReceivedDots {
             && self.recently_rejected_dots(now_ms).all(|dot| dot.seq > required.get(&dot.origin))
     }
 
-    /// Returns how many of the writes in `required` this partition has not received. A write that follows a
-    /// gap or a recently rejected entry also counts as missing.
+    /// Returns how many of the writes in the version vector `required` this partition is missing. Once an
+    /// origin has a gap or a recently rejected entry, all of its later writes count as missing too.
     pub(in crate::engine) fn count_missing_entries(
         &self,
         required: &VersionVector,
@@ -105,8 +105,9 @@ impl ReceivedDots {
             .fold(0, u64::saturating_add)
     }
 
-    /// Returns, for each origin in which `received` is behind `required`, the number of missing entries.
-    /// Retired origins are left out, because every replica has all of their writes.
+    /// Yields the number of missing log entries for each origin (node incarnation) in which `received` is
+    /// behind `required`. Origins that were removed from the version vector (retired) are left out, because
+    /// every replica has all of their writes.
     fn count_missing_per_origin(
         &self,
         received: &VersionVector,
@@ -118,8 +119,8 @@ impl ReceivedDots {
             .map(|(origin, seq)| seq - received.get(origin))
     }
 
-    /// Returns the IDs of the entries that were rejected within the last `REJECTED_ENTRY_RESEND_WINDOW_MS`,
-    /// and that the contiguous version vector covers.
+    /// Returns the IDs of the invalid log entries that peers should still resend, because they were rejected
+    /// within the last `REJECTED_ENTRY_RESEND_WINDOW_MS`. Entries that follow a gap are left out.
     fn recently_rejected_dots(&self, now_ms: u64) -> impl Iterator<Item = &Dot> {
         let recent = self
             .rejected_at_ms_by_dot
@@ -144,8 +145,9 @@ impl ReceivedDots {
             && !self.skipped_dots.contains(dot)
     }
 
-    /// Returns whether the write `dot` counts as received. That includes invalid entries, entries that no
-    /// replica had, and all writes of retired origins.
+    /// Returns whether the write `dot` has arrived or is no longer expected. This includes invalid entries,
+    /// entries that no replica had, and all writes from past node incarnations that were removed from the
+    /// version vector.
     fn counts_as_received(&self, dot: Dot) -> bool {
         dot.seq <= self.contiguous_vector.get(&dot.origin)
             || self.out_of_order_dots.contains(dot)
@@ -181,8 +183,8 @@ impl ReceivedDots {
             .map(|(origin, first, _)| (origin, self.contiguous_vector.get(&origin) + 1, first - 1))
     }
 
-    /// Returns whether [`Self::add`] can track the write `dot`. Its sequence number must not be 0, and an
-    /// out-of-order write must not exceed `OUT_OF_ORDER_RANGES_MAX`.
+    /// Returns whether [`Self::add`] can accept the write ID `dot`. Returns `false` if its sequence number is
+    /// 0, or if it is out of order and `OUT_OF_ORDER_RANGES_MAX` is already reached.
     pub(in crate::engine) fn can_track_dot(&self, dot: Dot) -> bool {
         dot.seq > 0
             && (self.out_of_order_dots.range_count() < OUT_OF_ORDER_RANGES_MAX

@@ -15,11 +15,11 @@ impl ReceivedDots {
         &self.retired_origins
     }
 
-    /// Removes the past node incarnations that `floors` covers from the version vector, and returns whether
-    /// anything changed. The records must already contain all of their writes.
+    /// Removes the given origins (past node incarnations) from the version vector, and returns whether
+    /// anything changed. The records must already contain all writes from those origins.
     ///
-    /// With `keeps_last_seqs`, each one's last sequence number is remembered.
-    /// [`Self::collapse_retired_origins`] can then tell whether one of its writes was received or lost.
+    /// If `remember_last_seqs` is true, each origin's final sequence number is saved. It later shows whether
+    /// a given write from that origin was received or lost.
     pub(in crate::engine) fn retire_origins(
         &mut self,
         floors: &RetiredOrigins,
@@ -63,12 +63,12 @@ impl ReceivedDots {
         true
     }
 
-    /// Replaces the retired origins (past node incarnations that are no longer tracked individually) in
-    /// `vector` with the single placeholder [`Origin::RETIRED`]. The vector can then be compared with other
-    /// replicas' vectors.
+    /// Replaces all retired origins in `vector` with one placeholder, [`Origin::RETIRED`], so that it can be
+    /// compared with current version vectors. A retired origin is a past node incarnation that version
+    /// vectors no longer list.
     ///
-    /// With `only_known`, an origin is replaced only if the write that `vector` names for it is known to have
-    /// been received.
+    /// If `only_if_received` is true, an origin is replaced only if this partition is known to have received
+    /// all of its writes that `vector` covers.
     pub(in crate::engine) fn collapse_retired_origins(&self, vector: &mut VersionVector, only_known: bool) {
         let before = vector.dots.len();
         vector.dots.retain(|origin, seq| {

@@ -89,7 +89,11 @@ fn skipped_gap_still_accepts_late_entries() {
     assert!(!vectors.skip_gap((origin, 2, 3)) && !vectors.skip_gap((origin, 6, 8)));
     assert!(vectors.skip_gap((origin, 2, 4)));
     assert_eq!(vectors.contiguous_vector().get(&origin), 5);
-    assert_eq!(vectors.advertised_vector(0).get(&origin), 5, "peers have said that they cannot fill it");
+    assert_eq!(
+        vectors.advertised_vector(0).get(&origin),
+        5,
+        "the advertised vector must advance past a skipped gap"
+    );
     assert!(
         !vectors.contains(dot(1, 3))
             && vectors.contains(dot(1, 5))
@@ -112,7 +116,7 @@ fn skipped_gap_still_accepts_late_entries() {
     vectors.mark_transferred_writes_received(&all);
     assert!(
         vectors.contains(dot(1, 2)) && !vectors.has_rejected_or_skipped_entries(),
-        "a transfer covers it"
+        "a transfer must clear the skipped or rejected entry"
     );
 }
 
